@@ -109,9 +109,6 @@ impl<'a> OperationsSourceReader<'a> {
         let answer = self.kind(between(row.line, "::", ":").expect("an answer"));
         let members = between(row.line, "(", ")")
             .map(|type_name| self.request(type_name).expect("its members"));
-        // `Request::FilteredWatch` adds a field to this row.
-        let filter = (name == "watch").then(|| self.by_hand("EventKinds").expect("its field"));
-        let members = members.map(|rows| rows + &filter.unwrap_or_default());
         let members = members.map_or(String::new(), |rows| format!("{TABLE}{rows}"));
         let needs = items(self.body("pub enum Need {", "\n}").expect("the needs"));
         let is_its = |need: &&ParsedSourceItem<'_>| row.line.rsplit(' ').next() == Some(need.line);

@@ -18,7 +18,7 @@ use distdb_protocol::modes::{Resolver, Rule};
 use distdb_protocol::ops::Id;
 use distdb_protocol::ops::access::{Allow, Disallow, Inquiry};
 use distdb_protocol::ops::admin::{
-    Cancel, Explain, ModeSet, OfMember, Recent, Sync, TransferLeader, Watch,
+    Cancel, Explain, ModeSet, OfMember, Recent, RemoveMember, Sync, TransferLeader, Watch,
 };
 use distdb_protocol::ops::agents::{AgentInvite, AgentRevoke};
 use distdb_protocol::ops::condition::Condition;
@@ -90,6 +90,7 @@ impl Bounds<'_> {
                 from: self.maybe_number(),
                 previous: self.dice.chance(0.7),
                 progress: self.dice.chance(0.2).then_some(CLIENT_TIMEOUT / 10),
+                events: None,
             }),
             "cancel" => Request::Cancel(Cancel { target: Id::Unsigned(self.number()) }),
             "wait" => match self.dice.below(3) {
@@ -156,7 +157,10 @@ impl Bounds<'_> {
     /// Members stay: the others would be a minority one day.
     fn of_voters(&mut self, op: &str) -> Request {
         match op {
-            "member_remove" => Request::MemberRemove(self.member()),
+            "member_remove" => {
+                let OfMember { member, dry_run } = self.member();
+                Request::MemberRemove(RemoveMember { member, dry_run, force: false })
+            }
             "member_promote" => Request::MemberPromote(self.member()),
             "transfer_leader" => Request::TransferLeader(TransferLeader::new()),
             "member_prune" => {

@@ -278,8 +278,8 @@ impl Names {
                 }
                 text
             }
-            Reply::Members(all) => {
-                let names: Vec<_> = all.members.iter().map(|m| m.name.as_str()).collect();
+            Reply::MemberList(all) => {
+                let names: Vec<_> = all.members.iter().map(|m| m.member.name.as_str()).collect();
                 format!("members {}", names.join(" "))
             }
             Reply::Wait(waited) => format!("{} is so", waited.became),

@@ -27,7 +27,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use distdb_protocol::key::Key;
-use distdb_protocol::ops::admin::{OfMember, Sync, Watch};
+use distdb_protocol::ops::admin::{RemoveMember, Sync, Watch};
 use distdb_protocol::ops::condition::Condition;
 use distdb_protocol::ops::keys::{Range, Selection};
 use distdb_protocol::ops::request::Request;
@@ -195,7 +195,7 @@ impl goldenscript::Runner for Runner {
             }
             Command::Sync(node) => harness.ask(node, Request::Sync(Sync::new())),
             Command::Remove(node, member) => {
-                harness.ask(node, Request::MemberRemove(OfMember::new(member.clone())))
+                harness.ask(node, Request::MemberRemove(RemoveMember::new(member.clone())))
             }
             Command::Status(node) => harness.ask(node, Request::Status),
         }

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use distdb_protocol::modes::Mode;
-use distdb_protocol::ops::admin::OfMember;
+use distdb_protocol::ops::admin::RemoveMember;
 use distdb_protocol::ops::cluster::MemberChanged;
 use distdb_protocol::ops::condition::Condition;
 use distdb_protocol::ops::failure::{Applied, ErrorCode};
@@ -199,6 +199,6 @@ fn five_nodes_do_without_any_two() {
 }
 
 fn remove(cluster: &LocalCluster, member: &str) -> Outcome<MemberChanged> {
-    let request = Request::MemberRemove(OfMember::new(member.to_owned()));
+    let request = Request::MemberRemove(RemoveMember::new(member.to_owned()));
     cluster.client(cluster.leader()).ask(request)
 }

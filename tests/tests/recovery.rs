@@ -13,7 +13,7 @@ use common::config::Seating;
 use common::consensus::Raft;
 use common::diagnosis::Findings;
 use distdb_protocol::key::Key;
-use distdb_protocol::ops::admin::{Explain, OfMember, Seats};
+use distdb_protocol::ops::admin::{Explain, RemoveMember, Seats};
 use distdb_protocol::ops::request::Request;
 use distdb_protocol::term::EntryId;
 use distdb_protocol::value::Value;
@@ -173,7 +173,7 @@ fn disturb(fleet: &mut Fleet, absent: Option<usize>) {
         }
         (8, Some(_), _, Some(machine)) => drop(fleet.invite(machine, false)),
         (9, Some(leader), _, Some(machine)) => {
-            let member = OfMember::new(fleet.hosts[machine].name().to_string());
+            let member = RemoveMember::new(fleet.hosts[machine].name().to_string());
             fleet.ask(leader, Request::MemberRemove(member));
         }
         (_, _, _, down) => {

@@ -20,7 +20,7 @@ use common::config::Seating;
 use common::node::HostFacts;
 use distdb_protocol::key::Key;
 use distdb_protocol::modes::Mode;
-use distdb_protocol::ops::admin::{ModeSet, OfMember};
+use distdb_protocol::ops::admin::{ModeSet, RemoveMember};
 use distdb_protocol::ops::reply::Reply;
 use distdb_protocol::ops::request::Request;
 use distdb_protocol::ops::status::Health;
@@ -223,7 +223,7 @@ impl Site {
         }
         let asked = self.fleet.dice.below(self.site);
         let name = self.fleet.hosts[self.site].name().to_string();
-        self.fleet.ask(asked, Request::MemberRemove(OfMember::new(name)));
+        self.fleet.ask(asked, Request::MemberRemove(RemoveMember::new(name)));
         self.fleet.settle();
         let id = self.fleet.hosts[self.site].id();
         assert!(self.fleet.node(asked).is_member(id), "n{asked} removes the site with its backlog");

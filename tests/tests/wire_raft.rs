@@ -17,7 +17,7 @@ use common::storage::FreeSpace;
 use distdb_protocol::identity::{InvitationId, LeaseId, NodeId, NodeName};
 use distdb_protocol::invitation::Ticket;
 use distdb_protocol::modes::Mode;
-use distdb_protocol::ops::admin::{OfMember, TransferLeader};
+use distdb_protocol::ops::admin::{OfMember, RemoveMember, TransferLeader};
 use distdb_protocol::ops::failure::{Applied, ErrorCode};
 use distdb_protocol::ops::placement::{PreferredZone, Pruned};
 use distdb_protocol::ops::request::{Call, Request};
@@ -276,6 +276,11 @@ fn questions_and_answers_keep_their_bytes() {
     let lead = |request| ask(Ask::Lead(Box::new(request)));
     let promote = OfMember { member: "n1".to_owned(), dry_run: true };
     assert_message(lead(Request::MemberPromote(promote)), "0101ac0202 0213 026e3101");
+    for force in [false, true] {
+        let removal = RemoveMember { member: "n1".to_owned(), dry_run: true, force };
+        let bytes = postcard::to_stdvec(&Request::MemberRemove(removal)).expect("it is encoded");
+        assert_eq!(bytes, b"\x12\x02n1\x01", "only the node that is asked needs `force`");
+    }
     let transfer = TransferLeader { member: Some("n1".to_owned()) };
     assert_message(lead(Request::TransferLeader(transfer)), "0101ac0202 0214 01026e31");
     let answer = |outcome| ModeMessage::Answer { ask: 300, outcome };

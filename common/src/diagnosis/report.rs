@@ -63,7 +63,7 @@ impl Node {
         let explain = self.explain(now, &Explain::new(), host);
         [
             ("status", Ok(Reply::Status(Box::new(status)))),
-            ("members", Ok(Reply::Members(self.members()))),
+            ("members", Ok(self.member_list())),
             ("explain", Ok(Reply::Explain(Box::new(explain)))),
         ]
     }
@@ -152,9 +152,7 @@ impl Node {
         members
     }
 
-    /// Returns the answer to a `members` request. Uses the older format, [`Reply::Members`], where
-    /// possible, because released clients expect it. The newer format is needed if a member has a
-    /// zone, client URLs, or a connection that works in one direction only.
+    /// Returns the answer to a `members` request.
     pub fn member_list(&self) -> Reply {
         let urls = self.raft_mode.as_ref().map(|raft_mode| &raft_mode.state().client_urls);
         let listed = self.members().members.into_iter().map(|member| {
@@ -174,16 +172,7 @@ impl Node {
                 zone.map(Into::into),
             )
         });
-        let members: Vec<ListedMember> = listed.collect();
-        if members
-            .iter()
-            .any(|listed| listed.one_way || listed.zone.is_some() || !listed.client_urls.is_empty())
-        {
-            return Reply::MemberList(MemberList::from_fields(members));
-        }
-        Reply::Members(Members {
-            members: members.into_iter().map(|listed| listed.member).collect(),
-        })
+        Reply::MemberList(MemberList::from_fields(listed.collect()))
     }
 
     pub(super) fn progress_of(&self, member: NodeId) -> Option<MemberProgress> {

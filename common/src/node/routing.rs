@@ -9,7 +9,6 @@ use distdb_protocol::ops::keys::{Element, Range, Resolve, Selection};
 use distdb_protocol::ops::reply::Reply;
 use distdb_protocol::ops::request::{Call, Request, unknown};
 use distdb_protocol::ops::served::NodeLocalRequest;
-use distdb_protocol::ops::watching::EventKinds;
 use distdb_protocol::time::Time;
 
 use crate::modes::causal::Causal;
@@ -29,7 +28,7 @@ impl Node {
     ) {
         let permitted = self.permit(&mut call);
         let permitted = permitted.and_then(|()| self.check_size_for_raise(&call.request));
-        if let Err(failure) = permitted.and_then(|()| self.check_removal(now, &mut call.request)) {
+        if let Err(failure) = permitted.and_then(|()| self.check_removal(now, &call.request)) {
             return effects.answer(id, Answer::Reply(self.header(), Err(failure)));
         }
         self.track_read(id, &call);
@@ -93,7 +92,6 @@ impl Node {
             }
             R::Backup(_) | R::BackupDone => has_log.then_some(Ok(Mode::Raft))?,
             R::MemberRemove(_)
-            | R::ForcedMemberRemove(_)
             | R::MemberSeats(_)
             | R::UpgradeFinalize
             | R::MemberPromote(_)
@@ -108,7 +106,7 @@ impl Node {
             // The node answers these requests itself.
             R::Hello | R::Status | R::Members | R::Live | R::Ready | R::Health => return None,
             R::Explain(_) | R::AccessCheck(_) | R::Wait(_) | R::Cancel(_) => return None,
-            R::Watch(_) | R::FilteredWatch(_) | R::WatchRange(_) | R::Progress(_) => return None,
+            R::Watch(_) | R::WatchRange(_) | R::Progress(_) => return None,
             // The daemon answers these requests.
             R::Init(_) => return None,
             R::Metrics | R::Fault(_) | R::Trace(_) | R::Inspect(_) | R::BackupMore(_) => {
@@ -346,12 +344,7 @@ impl Node {
             NodeLocalRequest::Cancel(Cancel { target }) => {
                 Ok(self.cancel(now, id.connection, &target, effects))
             }
-            NodeLocalRequest::Watch(watch) => {
-                self.watch(now, id, call.id, watch, (EventKinds::ALL, None), false)
-            }
-            NodeLocalRequest::FilteredWatch(args) => {
-                self.watch(now, id, call.id, args.watch, (args.events, None), false)
-            }
+            NodeLocalRequest::Watch(watch) => self.watch(now, id, call.id, watch, None, false),
             NodeLocalRequest::WatchRange(args) => self.watch_range(now, id, call.id, args),
             NodeLocalRequest::Progress(args) => self.progress(now, id.connection, &args),
             NodeLocalRequest::Wait(condition) => {

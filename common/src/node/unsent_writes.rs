@@ -43,16 +43,13 @@ impl Node {
     /// Refuses to remove a member if that could lose writes in causal mode. A write counts if no
     /// other connected member has it, although it is old enough to have been replicated. A member
     /// that is down may have any writes, unless it has reported them at a clean stop.
-    ///
-    /// A forced removal is not checked. It is just rewritten in `request` as an ordinary removal.
-    pub(super) fn check_removal(&self, now: Time, request: &mut Request) -> Result<(), Failure> {
-        if let Request::ForcedMemberRemove(removal) = request {
-            *request = Request::MemberRemove(removal.clone());
-            return Ok(());
-        }
-        let (Request::MemberRemove(removal), Some(causal)) = (&*request, &self.causal) else {
+    pub(super) fn check_removal(&self, now: Time, request: &Request) -> Result<(), Failure> {
+        let (Request::MemberRemove(removal), Some(causal)) = (request, &self.causal) else {
             return Ok(());
         };
+        if removal.force {
+            return Ok(());
+        }
         let Ok(member) = self.membership.member_called(&removal.member) else { return Ok(()) };
         let is_up = member.id == self.config.node || self.is_connected(member.id);
         if !is_up && self.has_causal_keys() {

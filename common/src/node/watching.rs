@@ -27,10 +27,11 @@ impl Node {
         request: RequestId,
         id: Option<Id>,
         args: admin::Watch,
-        (kinds, span): (EventKinds, Option<Span>),
+        span: Option<Span>,
         continues: bool,
     ) -> Result<Reply, Failure> {
-        let admin::Watch { selection, from, previous, progress } = args;
+        let admin::Watch { selection, from, previous, progress, events } = args;
+        let kinds = events.unwrap_or(EventKinds::ALL);
         let modes =
             if span.is_some() { vec![Mode::Raft] } else { self.modes_of_selection(&selection)? };
         let watch = Watch { id, selection, modes, previous, progress };
@@ -81,9 +82,8 @@ impl Node {
         WatchRange { span, from, previous, progress, events, continues, .. }: WatchRange,
     ) -> Result<Reply, Failure> {
         self.check_raft().and_then(|()| self.mode_of(""))?;
-        let args = admin::Watch { selection: span.cover(), from, previous, progress };
-        let filters = (events.unwrap_or(EventKinds::ALL), Some(span));
-        self.watch(now, request, id, args, filters, continues)
+        let args = admin::Watch { selection: span.cover(), from, previous, progress, events };
+        self.watch(now, request, id, args, Some(span), continues)
     }
 
     /// Answers `progress` with the revision up to which a connection's watches have been sent their

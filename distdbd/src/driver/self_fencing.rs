@@ -107,11 +107,6 @@ impl SelfFencing {
                     peer.reason = Some(cause.state().to_owned());
                 }
             }
-            Reply::Members(list) => {
-                for member in &mut list.members {
-                    unready(member);
-                }
-            }
             Reply::MemberList(list) => {
                 for listed in &mut list.members {
                     unready(&mut listed.member);

@@ -11,7 +11,7 @@ use common::node::{Input, Node};
 use common::step::{Answer, RequestId};
 use distdb_protocol::key::Key;
 use distdb_protocol::ops::Id;
-use distdb_protocol::ops::admin::{Cancel, FilteredWatch, Watch};
+use distdb_protocol::ops::admin::{Cancel, Watch};
 use distdb_protocol::ops::failure::ErrorCode;
 use distdb_protocol::ops::range_watch::{Progress, WatchRange};
 use distdb_protocol::ops::reply::Reply;
@@ -116,8 +116,8 @@ impl Gateways {
         let kinds = [EventKind::Put, EventKind::Delete, EventKind::Expire];
         let events: EventKinds = kinds.into_iter().filter(|_| self.dice.chance(0.6)).collect();
         if self.dice.chance(0.15) {
-            let watch = Watch { from, previous, ..Watch::new(self.span.cover()) };
-            return Request::FilteredWatch(FilteredWatch { watch, events });
+            let plain = Watch::new(self.span.cover());
+            return Request::Watch(Watch { from, previous, events: Some(events), ..plain });
         }
         let mut watch = WatchRange::new(self.span.clone());
         watch.from = from;

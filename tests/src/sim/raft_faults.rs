@@ -8,7 +8,7 @@ use distdb_protocol::clock::Dot;
 use distdb_protocol::clock::context::Context;
 use distdb_protocol::identity::NodeId;
 use distdb_protocol::key::Key;
-use distdb_protocol::ops::admin::{OfMember, TransferLeader};
+use distdb_protocol::ops::admin::{OfMember, RemoveMember, TransferLeader};
 use distdb_protocol::ops::keys::{Put, Selection};
 use distdb_protocol::ops::request::{Call, Request};
 use distdb_protocol::value::Value;
@@ -99,11 +99,10 @@ impl World {
     pub(super) fn remove_member(&mut self, victim: usize) {
         let member = self.machines[victim].host.name().to_string();
         let dry_run = self.dice.chance(0.1);
-        let of = OfMember { member, dry_run };
         let request = match self.dice.below(3) {
-            0 => Request::MemberRemove(of),
-            1 => Request::ForcedMemberRemove(of),
-            _ => Request::MemberPromote(of),
+            0 => Request::MemberRemove(RemoveMember { member, dry_run, force: false }),
+            1 => Request::MemberRemove(RemoveMember { member, dry_run, force: true }),
+            _ => Request::MemberPromote(OfMember { member, dry_run }),
         };
         self.demand(request);
         // Machines whose nodes were removed come back as new ones, sooner or later.

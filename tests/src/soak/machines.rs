@@ -7,7 +7,7 @@ use std::thread;
 use std::time::Duration;
 
 use distdb_protocol::modes::{Mode, Resolver, Rule};
-use distdb_protocol::ops::admin::OfMember;
+use distdb_protocol::ops::admin::RemoveMember;
 use distdb_protocol::ops::keys::{self, Selection};
 use distdb_protocol::ops::reply::{self, Delete, Get};
 use distdb_protocol::ops::request::{Call, Request};
@@ -133,7 +133,7 @@ impl Machines {
     /// Removes a member, which ends then.
     pub fn remove(&mut self, node: usize) {
         let member = self.cluster.name(node).to_owned();
-        let request = Request::ForcedMemberRemove(OfMember::new(member));
+        let request = Request::MemberRemove(RemoveMember { member, dry_run: false, force: true });
         let call = Call { timeout: Some(Duration::from_secs(5)), ..Call::new(request) };
         let other = (0..self.members).find(|other| *other != node).expect("it is not the last");
         // It may lead, and end before its answer is here; and leaders change.

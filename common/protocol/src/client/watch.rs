@@ -22,7 +22,7 @@ use crate::client::watch::position::WatchPosition;
 use crate::client::{Error, Machine, Output, Patience, Policy, decode};
 use crate::key::{Key, text_prefix};
 use crate::ops::Id;
-use crate::ops::admin::{Cancel, FilteredWatch};
+use crate::ops::admin::Cancel;
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::keys::{Range, Read, Selection};
 use crate::ops::reply::ReplyLine;
@@ -492,9 +492,7 @@ impl Machine for Watches {
 #[expect(clippy::wildcard_enum_match_arm, reason = "the others are no watches")]
 fn start_revision_mut(request: &mut Request) -> Option<&mut Option<u64>> {
     match request {
-        Request::Watch(watch) | Request::FilteredWatch(FilteredWatch { watch, .. }) => {
-            Some(&mut watch.from)
-        }
+        Request::Watch(watch) => Some(&mut watch.from),
         Request::WatchRange(watch) => Some(&mut watch.from),
         _ => None,
     }

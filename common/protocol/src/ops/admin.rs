@@ -33,14 +33,9 @@ request_struct! {
         previous: bool = false,
         /// The interval of progress notifications on an idle watch.
         progress as "progress_ms": Option<Duration> = None,
+        #[serde(skip)]
+        events: Option<EventKinds> = None,
     }
-}
-
-/// A `watch` request with the field `events`, which selects the kinds of events to send.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct FilteredWatch {
-    pub watch: Watch,
-    pub events: EventKinds,
 }
 
 /// - `events` (list of `put`, `delete`, `expire`): The kinds of events that the watch sends;
@@ -85,9 +80,21 @@ request_struct! {
 }
 
 request_struct! {
-    /// Removes or promotes a member, given by name or id.
+    /// Removes a member, given by name or id.
+    RemoveMember(member: String) {
+        /// Reports the effect of removing the member, without doing it.
+        dry_run: bool = false,
+        /// Removes the member even if it may hold causal-mode writes that no other connected
+        /// member has. Only the node that receives the request checks that.
+        #[serde(skip)]
+        force: bool = false,
+    }
+}
+
+request_struct! {
+    /// Promotes a member, given by name or id.
     OfMember(member: String) {
-        /// Reports the effect of removing or promoting the member, without doing it.
+        /// Reports the effect of promoting the member, without doing it.
         dry_run: bool = false,
     }
 }

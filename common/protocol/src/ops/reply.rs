@@ -31,7 +31,7 @@ use crate::ops::open_enum::if_known;
 use crate::ops::placement::{PreferredZone, Pruned};
 use crate::ops::range_watch::Progressed;
 use crate::ops::scan::{Page, RangeDeleted};
-use crate::ops::status::{Check, Health, Hello, Members, Status};
+use crate::ops::status::{Check, Health, Hello, Status};
 use crate::ops::trace::Trace;
 use crate::ops::transaction::Transacted;
 use crate::ops::trust::{Invited, OpenInvitations, Rotating, Withdrawn};
@@ -139,7 +139,6 @@ pub enum Reply {
     /// The result of `cancel`.
     Cancel(Cancelled),
     Status(Box<Status>),
-    Members(Members),
     Wait(Waited),
     /// The result of `live` and `ready`.
     Check(Check),
@@ -196,8 +195,7 @@ pub enum Reply {
     Progressed(Progressed),
     /// The result of `member_urls`.
     UrlsSet(UrlsSet),
-    /// The result of `members` when some member has advertised URLs for etcd clients. Otherwise,
-    /// the variant `Members` is used.
+    /// The result of `members`.
     MemberList(MemberList),
     AgentRevoked(AgentRevoked),
     Agents(AgentPage),

@@ -16,8 +16,8 @@ use crate::access::{Actor, User};
 use crate::ops::Id;
 use crate::ops::access::{Allow, Disallow, Inquiry};
 use crate::ops::admin::{
-    Cancel, Explain, FilteredWatch, Inspect, ModeSet, OfMember, Recent, Seats, Sync,
-    TransferLeader, Watch,
+    Cancel, Explain, Inspect, ModeSet, OfMember, Recent, RemoveMember, Seats, Sync, TransferLeader,
+    Watch,
 };
 use crate::ops::agents::{AgentInvite, AgentList, AgentRevoke};
 use crate::ops::backup::{Backup, BackupMore};
@@ -93,16 +93,6 @@ macro_rules! operations {
                 #[doc = concat!("is answered with [`crate::ops::", stringify!($answer), "`].")]
                 $variant $(($type))?,
             )*
-            /// A `watch` that reports only certain kinds of events. This is a separate variant
-            /// because adding a field to [`Watch`] would break programs that build it with a struct
-            /// literal.
-            #[serde(skip)]
-            FilteredWatch(FilteredWatch),
-            /// A `member_remove` with `force` set. This is a separate variant because adding a
-            /// field to its argument type, [`OfMember`], would break programs that build it with a
-            /// struct literal.
-            #[serde(skip)]
-            ForcedMemberRemove(OfMember),
             /// A request that the etcd gateway sends on behalf of an etcd user, whose permissions
             /// restrict it.
             #[serde(skip)]
@@ -142,8 +132,6 @@ macro_rules! operations {
             pub fn name(&self) -> &'static str {
                 match self {
                     $(Self::$variant { .. } => $name,)*
-                    Self::FilteredWatch(_) => "watch",
-                    Self::ForcedMemberRemove(_) => "member_remove",
                     Self::OfEtcdUser(wrapped) => wrapped.request.name(),
                 }
             }
@@ -152,8 +140,6 @@ macro_rules! operations {
             pub fn kind(&self) -> Kind {
                 match self {
                     $(Self::$variant { .. } => Kind::$kind,)*
-                    Self::FilteredWatch(_) => Kind::Own,
-                    Self::ForcedMemberRemove(_) => Kind::Lead,
                     Self::OfEtcdUser(wrapped) => wrapped.request.kind(),
                 }
             }
@@ -162,8 +148,6 @@ macro_rules! operations {
             pub fn need(&self) -> Need {
                 match self {
                     $(Self::$variant { .. } => Need::$need,)*
-                    Self::FilteredWatch(_) => Need::ReadSome,
-                    Self::ForcedMemberRemove(_) => Need::Admin,
                     Self::OfEtcdUser(wrapped) => wrapped.request.need(),
                 }
             }
@@ -174,7 +158,6 @@ macro_rules! operations {
             pub fn feature(&self) -> Option<&'static VersionGatedFeature> {
                 match self {
                     $(Self::$variant { .. } => feature!($name $(, $since)?),)*
-                    Self::FilteredWatch(_) | Self::ForcedMemberRemove(_) => None,
                     Self::OfEtcdUser(wrapped) => wrapped.request.feature(),
                 }
             }
@@ -183,19 +166,9 @@ macro_rules! operations {
                 name: &str,
                 from: &mut JsonFieldReader<'_>,
             ) -> Result<Self, Failure> {
-                let request = match name {
+                Ok(match name {
                     $($name => Self::$variant $((<$type as FieldGroup>::read(from)?))?,)*
                     _ => return Err(unknown(name)),
-                };
-                if let Self::MemberRemove(removal) = &request
-                    && from.take("force")? == Some(true)
-                {
-                    return Ok(Self::ForcedMemberRemove(removal.clone()));
-                }
-                let Self::Watch(watch) = request else { return Ok(request) };
-                Ok(match from.take("events")? {
-                    Some(events) => Self::FilteredWatch(FilteredWatch { watch, events }),
-                    None => Self::Watch(watch),
                 })
             }
 
@@ -204,14 +177,6 @@ macro_rules! operations {
                     $(Self::$variant $((bound!(arguments $type)))? => {
                         $(<$type as FieldGroup>::write(arguments, to))?
                     })*
-                    Self::FilteredWatch(FilteredWatch { watch, events }) => {
-                        watch.write(to);
-                        events.put("events", to);
-                    }
-                    Self::ForcedMemberRemove(removal) => {
-                        removal.write(to);
-                        true.put("force", to);
-                    }
                     Self::OfEtcdUser(wrapped) => {
                         wrapped.request.write_fields(to);
                         wrapped.user.put("etcd_user", to);
@@ -327,10 +292,9 @@ operations! {
     /// `{"op":"mode_set","prefix":"cache/","mode":"causal"}`
     "mode_set" ModeSet(ModeSet) -> cluster::Modes: Write needs Admin,
     /// Removes a member from the cluster. This is refused if the member may hold causal-mode writes
-    /// that no other connected member has, because they could be lost. The field `force` overrides
-    /// that check.
+    /// that no other connected member has, because they could be lost.
     /// `{"op":"member_remove","member":"node3","dry_run":true}`
-    "member_remove" MemberRemove(OfMember) -> cluster::MemberChanged: Lead needs Admin,
+    "member_remove" MemberRemove(RemoveMember) -> cluster::MemberChanged: Lead needs Admin,
     /// Makes a learner a voter.
     /// `{"op":"member_promote","member":"node3","dry_run":true}`
     "member_promote" MemberPromote(OfMember) -> cluster::MemberChanged: Lead needs Admin,

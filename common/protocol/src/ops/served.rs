@@ -6,8 +6,8 @@
 
 use crate::ops::access::{Allow, Disallow, Inquiry};
 use crate::ops::admin::{
-    Cancel, Explain, FilteredWatch, Inspect, ModeSet, OfMember, Recent, Seats, Sync,
-    TransferLeader, Watch,
+    Cancel, Explain, Inspect, ModeSet, OfMember, Recent, RemoveMember, Seats, Sync, TransferLeader,
+    Watch,
 };
 use crate::ops::agents::{AgentInvite, AgentList, AgentRevoke};
 use crate::ops::backup::{Backup, BackupMore};
@@ -68,9 +68,9 @@ macro_rules! served {
         #[allow(unreachable_patterns, reason = "several parts may serve an operation")]
         const _: fn(&Request) = |request| match request {
             $($(Request::$variant { .. } => {})*)*
-            // These variants only wrap other requests. They are unwrapped before routing, so no
-            // component has to serve them.
-            Request::OfEtcdUser(_) | Request::ForcedMemberRemove(_) => {}
+            // This variant only wraps another request. It is unwrapped before routing, so no
+            // component has to serve it.
+            Request::OfEtcdUser(_) => {}
         };
     };
 }
@@ -147,7 +147,7 @@ served! {
 
     /// The requests that only the Raft leader executes.
     pub enum LeaderOp<'a> from &'a Request {
-        MemberRemove(&'a OfMember),
+        MemberRemove(&'a RemoveMember),
         MemberPromote(&'a OfMember),
         MemberSeats(&'a Seats),
         MemberPrune(&'a Prune),
@@ -187,7 +187,7 @@ served! {
     /// The requests that the cluster membership layer serves. It always serves `MemberRotateKey`.
     /// It serves the other two only if the cluster has no Raft log.
     pub enum MembershipOp<'a> from &'a Request {
-        MemberRemove(&'a OfMember),
+        MemberRemove(&'a RemoveMember),
         MemberRotateKey(&'a RotateKey),
         UpgradeFinalize,
     }
@@ -205,7 +205,6 @@ served! {
         Explain(Explain),
         AccessCheck(Inquiry),
         Watch(Watch),
-        FilteredWatch(FilteredWatch),
         WatchRange(WatchRange),
         Progress(Progress),
         Wait(Condition),

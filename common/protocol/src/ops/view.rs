@@ -10,7 +10,6 @@ use std::convert::Infallible;
 
 use crate::identity::LeaseId;
 use crate::key::Key;
-use crate::ops::admin::FilteredWatch;
 use crate::ops::condition::Condition;
 use crate::ops::fenced::KeyCount;
 use crate::ops::keys::{Delete, Put};
@@ -140,9 +139,7 @@ impl Request {
             Self::PrefixHistory(history) => reply(List).on(Read, Prefix(&history.prefix)).in_raft(),
             Self::Diff(diff) => reply(List).on(Read, Prefix(&diff.prefix)).in_raft(),
             Self::Conflicts(conflicts) => reply(List).on(Read, Prefix(&conflicts.prefix)),
-            Self::Watch(watch) | Self::FilteredWatch(FilteredWatch { watch, .. }) => {
-                reply(Events).on(Read, &watch.selection)
-            }
+            Self::Watch(watch) => reply(Events).on(Read, &watch.selection),
             Self::WatchRange(watch) => reply(Events).on(Read, &watch.span),
             Self::Wait(Condition::Key(key)) => reply(Awaited).on(Await, key),
             Self::Wait(_) => reply(Awaited),
@@ -162,8 +159,8 @@ impl Request {
             Self::ModeSet(set) => changes(Long).on(Name, Prefix(&set.prefix)),
             Self::AccessAllow(allow) => changes(Long).on(Name, Prefix(&allow.prefix)),
             Self::Sync(sync) => View::sync(sync.prefix.as_deref()).changing(!sync.dry_run),
-            Self::MemberRemove(change) | Self::ForcedMemberRemove(change)
-            | Self::MemberPromote(change) => reply(Long).changing(!change.dry_run),
+            Self::MemberRemove(removal) => reply(Long).changing(!removal.dry_run),
+            Self::MemberPromote(change) => reply(Long).changing(!change.dry_run),
             Self::MemberSeats(seats) => reply(Long).changing(seats.seats.is_some()),
             Self::Secrets(secrets) => reply(Short).changing(secrets.is_change()),
             Self::MemberPrune(prune) => reply(Long).changing(!prune.dry_run),

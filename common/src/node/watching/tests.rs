@@ -234,29 +234,13 @@ fn a_filter_applies_to_resumed_and_lagging_watches_without_history() {
     }
 }
 
-/// A filtered watch has the same properties as a plain one, since they decide permissions and
-/// limits.
 #[test]
-fn a_filtered_watch_is_a_watch_in_every_other_way() {
+fn the_filter_of_a_watch_is_written_as_it_was_read_and_is_checked() {
     for keys in [r#""key":"a""#, r#""prefix":"a""#] {
         let parse =
             |rest: &str| Call::parse(format!(r#"{{"op":"watch",{keys}{rest}}}"#).as_bytes());
         let filtered = parse(r#","events":["expire","put"]"#).expect("valid");
         assert_eq!(Call::parse(filtered.to_line().trim_ascii_end()).as_ref(), Ok(&filtered));
-        let [plain, filtered] = [parse("").expect("valid"), filtered].map(|call| {
-            let request = call.request;
-            let flags =
-                [request.is_watch(), request.is_long(), request.tells(), request.may_change()];
-            (
-                request.name(),
-                request.kind(),
-                request.need(),
-                request.selections(),
-                request.key().cloned(),
-                flags,
-            )
-        });
-        assert_eq!(plain, filtered);
         for wrong in [r#"["create"]"#, r#""put""#, r#"["put"],"progress_ms":1"#] {
             assert!(parse(&format!(r#","events":{wrong}"#)).is_err(), "{wrong}");
         }

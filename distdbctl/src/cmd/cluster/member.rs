@@ -9,7 +9,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use distdb_protocol::modes::Mode;
-use distdb_protocol::ops::admin::{OfMember, Seats};
+use distdb_protocol::ops::admin::{OfMember, RemoveMember, Seats};
 use distdb_protocol::ops::agents::AgentInvite;
 use distdb_protocol::ops::cluster::{MemberChanged, Settings};
 use distdb_protocol::ops::forming::{SecretList, Secrets};
@@ -85,7 +85,11 @@ pub(crate) fn member(member: MemberCommand) -> Result<PreparedRequest, CliError>
         }
         MemberCommand::List => status::members(),
         MemberCommand::Remove(args) => prepare_removal(args, Vec::new()),
-        MemberCommand::Promote(args) => change(Request::MemberPromote, args, Vec::new()),
+        MemberCommand::Promote(args) => change(
+            |member, dry_run| Request::MemberPromote(OfMember { member, dry_run }),
+            args,
+            Vec::new(),
+        ),
         MemberCommand::Prune { down_for, dry_run } => placement::prune(down_for, dry_run, false),
         MemberCommand::Swap { .. } => {
             return Err(CliError::usage("swap is not allowed in a batch"));
@@ -173,16 +177,17 @@ fn unsent_warning(members: &str) -> String {
 }
 
 fn prepare_removal(args: MemberRemoveArgs, warnings: Vec<String>) -> PreparedRequest {
-    let request = if args.force { Request::ForcedMemberRemove } else { Request::MemberRemove };
+    let force = args.force;
+    let request = |member, dry_run| Request::MemberRemove(RemoveMember { member, dry_run, force });
     change(request, args.change, warnings)
 }
 
 fn change(
-    request: fn(OfMember) -> Request,
+    request: impl FnOnce(String, bool) -> Request,
     MemberChangeArgs { member, dry_run, if_exists }: MemberChangeArgs,
     warnings: Vec<String>,
 ) -> PreparedRequest {
-    PreparedRequest::new(request(OfMember { member, dry_run }), move |reply: MemberChanged| {
+    PreparedRequest::new(request(member, dry_run), move |reply: MemberChanged| {
         let is_ok = !dry_run || reply.safe;
         let leaves_two = reply.changed && reply.voters_before > 2 && reply.voters_after == 2;
         let warnings =

@@ -170,7 +170,13 @@ impl WatchRequestSpec {
         }
         let selection = self.selection.clone();
         let progress = Some(PROGRESS);
-        Request::Watch(admin::Watch { selection, from, previous: self.previous, progress })
+        Request::Watch(admin::Watch {
+            selection,
+            from,
+            previous: self.previous,
+            progress,
+            events: None,
+        })
     }
 
     fn has(&self, kind: EventKind) -> bool {

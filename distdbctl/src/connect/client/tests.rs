@@ -4,7 +4,7 @@ use std::thread::{self, JoinHandle};
 use std::time::Instant;
 
 use distdb_protocol::key::Key;
-use distdb_protocol::ops::admin::OfMember;
+use distdb_protocol::ops::admin::RemoveMember;
 use distdb_protocol::ops::keys::Incr;
 use distdb_protocol::ops::request::RequestTag;
 use distdb_protocol::ops::{cluster, reply};
@@ -245,7 +245,7 @@ fn a_permanent_error_is_not_retried() {
 /// A membership change has no request id to make a retry safe, and `no_quorum` is a final answer.
 #[test]
 fn a_change_of_the_members_waits_for_a_leader_alone() {
-    let request = || Request::MemberRemove(OfMember::new("n2".to_owned()));
+    let request = || Request::MemberRemove(RemoveMember::new("n2".to_owned()));
     let call = |path: &std::path::Path| -> Result<cluster::MemberChanged, CliError> {
         CliNodeClient::at(&GlobalFlags::default(), path, Duration::from_secs(60)).call(&request())
     };

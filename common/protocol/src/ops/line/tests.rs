@@ -12,7 +12,7 @@ use crate::key::Key;
 use crate::modes::{Resolver, Rule};
 use crate::ops::acks::Acks;
 use crate::ops::admin::{
-    Cancel, Explain, ModeSet, OfMember, Purpose, Recent, Sync, TransferLeader, Watch,
+    Cancel, Explain, ModeSet, OfMember, Purpose, Recent, RemoveMember, Sync, TransferLeader, Watch,
 };
 use crate::ops::condition::Condition;
 use crate::ops::failure::ErrorCode;
@@ -303,7 +303,7 @@ fn any_request() -> impl Strategy<Value = Request> {
             }),
         (any_key(), any::<Option<u64>>(), any::<bool>()).prop_map(|(key, from, previous)| {
             let progress = Some(Duration::from_millis(50));
-            Request::Watch(Watch { selection: Selection::Key(key), from, previous, progress })
+            Request::Watch(Watch { from, previous, progress, ..Watch::new(Selection::Key(key)) })
         }),
         any::<i64>().prop_map(|n| Request::Cancel(Cancel::new(Id::Signed(n.min(-1))))),
         (0_u8..=4).prop_map(|quarters| {
@@ -341,8 +341,11 @@ fn any_administration() -> impl Strategy<Value = Request> {
     let purpose = prop::sample::select(vec![Purpose::Read, Purpose::Write]);
     let name = "[a-z0-9]{1,5}";
     prop_oneof![
-        (name, any::<bool>())
-            .prop_map(|(member, dry_run)| Request::MemberRemove(OfMember { member, dry_run })),
+        (name, any::<bool>()).prop_map(|(member, dry_run)| Request::MemberRemove(RemoveMember {
+            member,
+            dry_run,
+            force: !dry_run
+        })),
         (name, any::<bool>())
             .prop_map(|(member, dry_run)| Request::MemberPromote(OfMember { member, dry_run })),
         prop::option::of(name)

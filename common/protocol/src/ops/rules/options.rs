@@ -74,11 +74,10 @@ macro_rules! options {
                     | R::MemberPromote(_) | R::TransferLeader(_) | R::MemberInvite(_)
                     | R::MemberWithdraw(_) | R::MemberSeats(_) | R::MemberUrls(_)
                     | R::MemberPrune(_) | R::MemberSwap(_) | R::LeaderZone(_)
-                    | R::ForcedMemberRemove(_)
                     | R::MemberRotateKey(_) | R::Invitations | R::UpgradeFinalize
                     | R::AccessAllow(_) | R::AccessRemove(_) | R::AccessList | R::AccessCheck(_)
                     | R::AgentInvite(_) | R::AgentRevoke(_) | R::Agents(_)
-                    | R::BackupDone | R::BackupMore(_) | R::Watch(_) | R::FilteredWatch(_)
+                    | R::BackupDone | R::BackupMore(_) | R::Watch(_)
                     | R::WatchRange(_) | R::Progress(_) | R::Cancel(_) | R::Wait(_) | R::Hello
                     | R::Status | R::Metrics | R::Members | R::Modes | R::Live | R::Ready
                     | R::Health | R::Explain(_) | R::Sync(_) | R::Fault(_) | R::Trace(_)

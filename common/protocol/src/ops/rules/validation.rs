@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::key::check_prefix;
 use crate::ops::access::check_who;
 use crate::ops::acks::Acks;
-use crate::ops::admin::{FilteredWatch, Watch};
+use crate::ops::admin::Watch;
 use crate::ops::codec::key_failure;
 use crate::ops::failure::Failure;
 use crate::ops::keys::{Delete, Put, Selection, one_of};
@@ -51,7 +51,6 @@ impl Request {
                 "an election has a single winner; it can't be shared or have slots",
             )),
             R::Watch(Watch { progress, .. })
-            | R::FilteredWatch(FilteredWatch { watch: Watch { progress, .. }, .. })
             | R::WatchRange(WatchRange { progress, .. }) => check_progress(*progress),
             R::Incr(_) | R::Add(_) | R::Remove(_) | R::Resolve(_) | R::DeleteRange(_) | R::Get(_)
             | R::List(_) | R::Scan(_) | R::Diff(_) | R::Conflicts(_) | R::History(_)
@@ -62,7 +61,7 @@ impl Request {
             | R::LeaseList(_) | R::Lock(_) | R::Elect(_) | R::Unlock(_) | R::Resign(_)
             | R::Leader(_) | R::ModeSet(_) | R::MemberRemove(_) | R::MemberPromote(_)
             | R::TransferLeader(_) | R::MemberWithdraw(_) | R::MemberSeats(_)
-            | R::MemberPrune(_) | R::MemberSwap(_) | R::ForcedMemberRemove(_)
+            | R::MemberPrune(_) | R::MemberSwap(_)
             | R::MemberRotateKey(_) | R::Invitations | R::UpgradeFinalize | R::AccessRemove(_)
             | R::AccessList | R::Backup(_) | R::BackupDone | R::BackupMore(_) | R::Progress(_)
             | R::Cancel(_) | R::Wait(_) | R::Hello | R::Status | R::Metrics | R::Members

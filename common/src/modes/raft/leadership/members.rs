@@ -7,7 +7,6 @@
 mod placement;
 
 use distdb_protocol::identity::NodeId;
-use distdb_protocol::ops::admin::OfMember;
 use distdb_protocol::ops::cluster::{MemberChanged, Settings};
 use distdb_protocol::ops::failure::{ErrorCode, Failure, disk_full};
 use distdb_protocol::ops::request::{Request, unknown};
@@ -55,8 +54,12 @@ pub(super) fn plan(
 ) -> Result<MembershipChangePlan, Failure> {
     request.check_version(replica.raft().configuration().version())?;
     match LeaderOp::of(request).ok_or_else(|| unknown(request.name()))? {
-        LeaderOp::MemberRemove(args) => change_member(replica, now, Change::Remove, args, trial),
-        LeaderOp::MemberPromote(args) => change_member(replica, now, Change::Promote, args, trial),
+        LeaderOp::MemberRemove(args) => {
+            change_member(replica, now, Change::Remove, &args.member, args.dry_run, trial)
+        }
+        LeaderOp::MemberPromote(args) => {
+            change_member(replica, now, Change::Promote, &args.member, args.dry_run, trial)
+        }
         LeaderOp::TransferLeader(args) => transfer(replica, now, args.member.as_deref()),
         LeaderOp::MemberSeats(args) => {
             change_settings(replica, now, &next_seats(replica, args.seats)?)
@@ -94,7 +97,8 @@ fn change_member(
     replica: &Replica,
     now: Time,
     change: fn(NodeId) -> Change,
-    OfMember { member, dry_run }: &OfMember,
+    member: &str,
+    dry_run: bool,
     trial: Option<Index>,
 ) -> Result<MembershipChangePlan, Failure> {
     let node = find_member(replica, member)?;
@@ -117,7 +121,7 @@ fn change_member(
         && change_report.safe
         && change_report.voters_before != change_report.voters_after
         && replica.raft().check_reserves(now, &next).is_ok();
-    if *dry_run {
+    if dry_run {
         return Ok(if needs_trial {
             MembershipChangePlan::Try(next)
         } else {

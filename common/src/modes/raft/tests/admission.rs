@@ -1,6 +1,6 @@
 //! Full disks (D4).
 
-use distdb_protocol::ops::admin::{OfMember, TransferLeader};
+use distdb_protocol::ops::admin::{RemoveMember, TransferLeader};
 use distdb_protocol::ops::failure::{Applied, ErrorCode};
 use distdb_protocol::ops::keys::Selection;
 use distdb_store::kv::session::REMEMBERED;
@@ -216,7 +216,7 @@ fn a_member_whose_disk_stops_all_writes_can_be_removed() {
     let mut cluster = Cluster::led(2);
     cluster.step(2, Input::Disk(FreeSpace::Reserve(0)));
     cluster.beat(1);
-    let id = cluster.call(1, Call::new(Request::MemberRemove(OfMember::new("n2".into()))));
+    let id = cluster.call(1, Call::new(Request::MemberRemove(RemoveMember::new("n2".into()))));
     cluster.live(1); // That ends the trial.
     cluster.settle();
     assert!(

@@ -1,6 +1,6 @@
 //! Membership: thesis §4.
 
-use distdb_protocol::ops::admin::OfMember;
+use distdb_protocol::ops::admin::RemoveMember;
 use distdb_protocol::ops::failure::ErrorCode;
 use distdb_protocol::ops::trust::Invite;
 
@@ -9,7 +9,7 @@ use super::*;
 use crate::modes::raft::message::Ask;
 
 fn remove(cluster: &mut Cluster, at: u64, member: &str) -> RequestId {
-    let request = Request::MemberRemove(OfMember::new(member.to_owned()));
+    let request = Request::MemberRemove(RemoveMember::new(member.to_owned()));
     cluster.request(at, request, None)
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use distdb_protocol::access::{Actor, User};
 use distdb_protocol::identity::LeaseId;
-use distdb_protocol::ops::admin::OfMember;
+use distdb_protocol::ops::admin::RemoveMember;
 use distdb_protocol::ops::failure::ErrorCode;
 use distdb_protocol::ops::locks::{LeaseGrant, LeaseList, LeaseShow, NamedLease};
 use distdb_protocol::ops::request::OnceId;
@@ -71,7 +71,7 @@ fn a_renewal_outlasts_the_voters_that_remember_it() {
     cluster.pass(TTL / 2);
     renew_among(&mut cluster, &[1, 2, 3]);
     for member in ["n2", "n3"] {
-        cluster.request_kv(1, Request::MemberRemove(OfMember::new(member.to_owned())), None);
+        cluster.request_kv(1, Request::MemberRemove(RemoveMember::new(member.to_owned())), None);
         cluster.pass(HEARTBEAT);
     }
     cluster.elect_among(4, &[4, 5]);

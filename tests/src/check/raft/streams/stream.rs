@@ -2,7 +2,6 @@
 
 use distdb_protocol::ops::Id;
 use distdb_protocol::ops::access::By;
-use distdb_protocol::ops::admin::Watch;
 use distdb_protocol::ops::bytes::join;
 use distdb_protocol::ops::failure::{ErrorCode, Failure};
 use distdb_protocol::ops::range_watch::{KeyMeta, RangeEvent};
@@ -137,18 +136,15 @@ impl CheckedWatch {
 
 impl WatchParameters {
     pub(super) fn of(call: &Call) -> Option<Self> {
-        let plain = |watch: &Watch, kinds| Self {
-            id: call.id.clone(),
-            span: watch.selection.clone().into(),
-            from: watch.from,
-            previous: watch.previous,
-            kinds,
-            is_range: false,
-        };
         if let Request::Watch(watch) = &call.request {
-            Some(plain(watch, EventKinds::ALL))
-        } else if let Request::FilteredWatch(filtered) = &call.request {
-            Some(plain(&filtered.watch, filtered.events))
+            Some(Self {
+                id: call.id.clone(),
+                span: watch.selection.clone().into(),
+                from: watch.from,
+                previous: watch.previous,
+                kinds: watch.events.unwrap_or(EventKinds::ALL),
+                is_range: false,
+            })
         } else if let Request::WatchRange(watch) = &call.request {
             Some(Self {
                 id: call.id.clone(),
