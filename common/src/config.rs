@@ -174,7 +174,7 @@ impl Default for Keeping {
 }
 
 /// A member's own limits for history and quota, from which [`crate::cluster::limits`] chooses the
-/// cluster's. Release 0.7.0 announces only the first three fields.
+/// cluster's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StorageLimits {
     /// The member's `--history-size`, lowered if its disk is too small for that.
@@ -183,6 +183,8 @@ pub struct StorageLimits {
     pub history_events: u64,
     /// The member's `--quota`, lowered if its disk is too small for that; `None` means no limit.
     pub quota_bytes: Option<u64>,
+    /// Releases before 0.8.0 omit the last three fields. Their hello must still be readable, so that
+    /// it is refused for its version.
     #[serde(default)]
     pub memory_bytes: u64,
     #[serde(default)]

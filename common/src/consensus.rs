@@ -348,7 +348,6 @@ impl Protocol for Raft {
     }
 
     fn flush(&mut self, now: Time, effects: &mut Effects) {
-        self.raise_old_version(now, effects);
         self.run_autopilot(now, effects);
         self.retire_when_ready(now, effects);
         self.trim_log();

@@ -26,6 +26,7 @@ mod name_takeover;
 pub mod notices;
 mod probing;
 mod quota;
+mod raise_checks;
 mod replay;
 mod routing;
 mod secret_bootstrap;
@@ -218,6 +219,7 @@ pub struct Node {
     name_rivals: name_takeover::NameRivals,
     notices: notices::Notices,
     quota: quota::Quota,
+    raise_checks: raise_checks::RaiseChecks,
     /// This node's Lamport clock. It advances with every input that the node handles, and stays
     /// ahead of the clocks in received messages.
     clock: u64,
@@ -258,6 +260,7 @@ impl Protocol for Node {
         effects.needing(DurabilityRequirement::Visible, |effects| {
             self.send_probes(now, effects);
             self.update_limits();
+            self.raise_old_version(now, effects);
             // Flush `broadcast` first, whatever the cluster's mode. It writes this node's identity
             // record, which must be saved before any log record.
             self.with_broadcast(effects, |broadcast, inner| broadcast.flush(now, inner));
@@ -410,6 +413,7 @@ impl Node {
             etcd_watches: Default::default(),
             name_rivals: Default::default(),
             notices: Default::default(),
+            raise_checks: Default::default(),
             clock: 0,
             free_space: FreeSpace::Free,
             postponed_bytes: 0,
@@ -429,7 +433,7 @@ impl Node {
         let hello =
             Hello { mode: self.config.mode, is_observer, limits, ..self.membership.hello() };
         match self.raft().map(Raft::version) {
-            Some(..PROTOCOL_MIN) => Hello { protocol_max: PROTOCOL_MIN, ..hello },
+            Some(..PROTOCOL_MIN) => Hello { protocol_newest: Some(PROTOCOL_MIN), ..hello },
             Some(protocol_min) => Hello { protocol_min, ..hello },
             None => hello,
         }

@@ -240,6 +240,8 @@ pub enum Event {
     Forget { name: NodeName, down_ms: u64 },
     /// The node's disk has become full, or has free space again.
     DiskFull { is_full: bool },
+    /// The cluster's old version is not raised until the operator has acted.
+    RaiseHeld { reason: String },
     /// A node was refused because a connected member has the same name.
     NameTaken { id: NodeId, name: NodeName },
     /// Broadcast mode: the wall clock shows an implausible year, so this restarted node has not

@@ -264,7 +264,7 @@ pub(crate) fn core(
         )));
     }
     if let Some(version @ 1..PROTOCOL_MIN) = node.raft().map(Raft::version).or(gossiped) {
-        log_raise(version, node.raft().is_some() && args.history_age.is_none());
+        log_raise(version, node.raft().is_some(), args);
     }
     if node.cluster().is_some() && node.raft().is_none() && has_profile {
         tracing::warn!(
@@ -275,12 +275,18 @@ pub(crate) fn core(
 }
 
 /// Logs what the raise of the old cluster version `version` changes, because nobody requests it.
-fn log_raise(version: u32, has_default_history: bool) {
+fn log_raise(version: u32, has_log: bool, args: &DaemonArgs) {
     tracing::warn!(
         "the cluster is at version {version}, and will be raised to {PROTOCOL_MIN}; after that, no \
-         release before 0.7.0 can run it"
+         release before 0.8.0 can run it"
     );
-    if version < 3 && has_default_history {
+    if has_log {
+        tracing::warn!(
+            "unless there are access rules for users, the raise grants admin to the groups of the \
+             members' sockets; to narrow that, see distdbctl help security"
+        );
+    }
+    if version < 3 && has_log && args.history_age.is_none() {
         tracing::warn!(
             "history, with any deleted secrets, is now kept for 30 days instead of one hour; see \
              --history-age"

@@ -2,7 +2,6 @@
 # Access control at the socket, tested with real Unix users.
 
 load common
-load version_5
 
 mode=raft
 
@@ -63,28 +62,6 @@ allow() {
     expect 77 ctl access check nobody write config/x
     ctl access remove nobody
     expect 1 ctl access remove nobody
-}
-
-@test "at version 5, the first rule and the removal of the last need --yes" {
-    start_at_version_5
-    as nobody put secret s
-    expect 3 ctl access allow nobody read config/
-    [[ $stderr == *--yes* ]]
-    allow nobody read config/
-    lacks_right read $deploy get secret
-    expect 3 ctl access remove nobody
-    expect 3 ctl access remove nobody --if-exists
-}
-
-@test "at version 5, a rule that covers a neighbour needs --yes" {
-    start_at_version_5
-    printf 'put %s 1\n' web/port webmail/password | ctl batch
-    allow 70001 read other/
-    expect 65 ctl access allow 70001 read web
-    expect 65 ctl batch <<<'access allow 70001 read web'
-    [[ $(ctl access list) != *web* ]]
-    expect 0 ctl access allow 70001 read web --yes
-    [[ $stderr == *webmail/password* ]]
 }
 
 @test "rules apply to binary keys by their bytes, and hidden ones are not counted" {
@@ -321,27 +298,4 @@ END
     if ldd "$bin/distdbd" | grep -q 'libc\.so'; then expected=0; fi
     kill "$helper" && wait "$helper"
     [ "$(grep -c "static distdbd can't query ldap" node1.log)" = $expected ]
-}
-
-@test "at version 5, the first rule names the connected users, with rules that keep them working" {
-    start_at_version_5
-    ln "$bin/distdb-dns" bin 2>/dev/null || cp "$bin/distdb-dns" bin
-    ctl put services/web/a 192.0.2.1:80
-    background setpriv --reuid $deploy --regid 70000 --clear-groups \
-        distdb-dns --node node2 --listen 127.0.0.1:0 2>dns.log
-    background setpriv --reuid $other --regid 70000 --clear-groups distdbctl watch k
-    names_both() {
-        expect 3 ctl access allow nobody read config/ &&
-            [[ $stderr == *"$deploy is connected to node2"*"allow $deploy read services/ --yes"* ]] &&
-            [[ $stderr == *"$other is connected to node1"*"allow $other admin --yes"* ]]
-    }
-    eventually names_both
-    for who in $deploy @70000; do
-        expect 3 ctl access allow "$who" read config/
-        [[ $stderr == *"user $deploy"* ]]
-    done
-    expect 0 ctl access allow $deploy read services/ --yes
-    [[ $stderr == *"user $other"* && $stderr != *"user $deploy"* ]]
-    expect 0 ctl access allow nobody read config/
-    [ -z "$stderr" ]
 }

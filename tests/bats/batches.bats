@@ -2,7 +2,6 @@
 # Plain puts that arrive together share a log entry, and nothing else.
 
 load common
-load version_5
 
 mode=raft
 
@@ -61,11 +60,4 @@ entries() {
     start_node copy --restore directory --at "$revision"
     wait_for copy synced
     ctl --node copy list k/ --keys | diff - <(seq -f k/%.0f 101 200)
-}
-
-@test "at cluster version 5, each put has its own entry" {
-    start_at_version_5
-    before=$(entries)
-    puts 1 100 | send node1 >/dev/null
-    [ $(($(entries) - before)) -ge 100 ]
 }

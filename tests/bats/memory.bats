@@ -3,7 +3,6 @@
 
 load common
 load machine
-load version_5
 
 mode=raft
 
@@ -224,19 +223,6 @@ store() {
         grep -q 'too many clients' answers
         ctl delete $key
     done
-}
-
-@test "version 5 keeps its limits, and is not raised if that would stop writes" {
-    on_machine 64 start_at_version_5
-    ctl mode set c/ causal
-    store c/ 18
-    expect 3 ctl upgrade finalize
-    [[ $stderr == *'would stop writes'*'--quota and --history-size'* ]]
-    kill_node node1
-    on_machine 64 start_node node1 --quota 40M
-    eventually ctl ready
-    ctl upgrade finalize
-    store c/ 1
 }
 
 # Makes $group, a control group below the test's own, with a real limit of $1 MiB.

@@ -170,12 +170,28 @@ deb-systemd-invoke restart distdb-etcd@a.service
 END
 }
 
-@test "a jump from a release before 0.7.0 is refused while its node runs" {
-    for old in 0.1.0 0.5.0 0.6.0-1; do
-        expect 1 maintain preinst upgrade $old 9
-        [[ $stderr == *"release $old is running"*'to 0.7.0 first'*'distdbctl backup'* ]]
+@test "a running node below cluster version 6 is not replaced" {
+    rm stand-ins/distdbctl
+    # Only the node b answers, with $answer.
+    printf '%s\n' '#!/bin/sh' 'case $2 in */b/control.sock) echo "$answer" ;; *) exit 69 ;; esac' \
+        >stand-ins/distdbctl
+    chmod +x stand-ins/distdbctl
+    active='distdbd@a distdbd@b'
+    for old in '"cluster_version":5,' '"reason":"ready; at version 5 until distdbctl upgrade finalize"'; do
+        answer=$old expect 1 maintain preinst upgrade 0.8.0 9
+        [[ $stderr == *'b is running at cluster version 5'*'upgrade finalize'*'distdbctl backup'* ]]
     done
-    for old in 0.7.0 0.7.0-1 0.10.0; do maintain preinst upgrade $old 9; done
+    for new in '"cluster_version":6,' '"cluster_version":12,' '"cluster_version":0,' '"reason":"ready"'; do
+        answer=$new maintain preinst upgrade 0.8.0 9
+    done
+}
+
+@test "a jump from a release before 0.8.0 is refused while its node runs" {
+    for old in 0.1.0 0.5.0 0.7.0-1; do
+        expect 1 maintain preinst upgrade $old 9
+        [[ $stderr == *"release $old is running"*'to 0.8.0'*'distdbctl backup'* ]]
+    done
+    for old in 0.8.0 0.8.0-1 0.10.0; do maintain preinst upgrade $old 9; done
     maintain preinst install
     maintain preinst install 0.5.0 9
     active='' maintain preinst upgrade 0.5.0 9

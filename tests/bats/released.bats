@@ -187,7 +187,7 @@ has_been_raised() {
     done
     seq -f KEY%g=4 513 | ctl --node node2 apply - --from env --prefix many/ >/dev/null
     eventually have_one_state node1 node2
-    [ "$version" -ge 5 ] || grep -q "at version $version, and will be raised to 5" "$dir/node1.log"
+    [ "$version" -ge 6 ] || grep -q "at version $version, and will be raised to 6" "$dir/node1.log"
     [ "$version" -ge 3 ] || grep -q 'history.*30 days' "$dir/node1.log"
     [ "$(ctl --node node1 upgrade finalize)" = "$(finalized_message)" ]
 }
@@ -198,8 +198,8 @@ has_been_raised() {
 
 open_raised_cluster() {
     local node
-    # Earlier releases have no such recording.
-    [ "$version" -ge 6 ] || return 0
+    # Only 0.8.0 could run a cluster before and after that raise.
+    [ "$version" = 6 ] || return 0
     cd raised || return
     reopen node1
     reopen node2 --join "$(address node1)"

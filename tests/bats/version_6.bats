@@ -3,7 +3,6 @@
 
 load common
 load etcd
-load version_5
 
 # as UID GID COMMAND...
 as() {
@@ -54,40 +53,13 @@ has_rules() {
     done
 }
 
-@test "finalizing grants admin to the groups of the sockets, and so does the restore of an older backup" {
-    allow_other_users
-    start_at_version_5 --socket-group 70000
-    kill_node node2
-    start_node node2 --socket-group 70002
-    wait_for node2 synced
-    as 70001 70000 put k before
-    ctl backup saved
-    eventually ctl upgrade finalize 2>note
-    grep 'access remove' note
-    for node in node1 node2; do eventually has_rules $node '@70000 admin @70002 admin'; done
-    as 70001 70000 put k after
-    ctl access remove @70000
-    expect 77 as 70001 70000 put k denied
-    start_node copy --restore saved --socket-group 70000
-    eventually has_rules copy '@70000 admin @distdb admin'
-    ctl access remove @70002
+@test "the restore of a backup without rules grants nobody admin" {
+    start_single --socket-group 70000
+    ctl access remove distdb-dns
     ctl backup strict
-    start_node closed --restore strict
+    start_node closed --restore strict --socket-group 70000
     wait_for closed synced
     has_rules closed ''
-}
-
-@test "finalizing waits for rules if all can open a socket, and stored rules keep their meaning" {
-    allow_other_users
-    start_at_version_5 --socket-mode 0666
-    expect 3 ctl upgrade finalize
-    [[ $stderr == *node1*node2*'access allow'* || $stderr == *node2*node1*'access allow'* ]]
-    ctl access allow 70001 read config/web --yes
-    ctl put config/webhooks/key v
-    ctl upgrade finalize
-    ctl access allow 70001 read config/web | grep 'config/web.longer names'
-    has_rules node1 '70001 read config/web'
-    as 70001 70001 get config/webhooks/key
 }
 
 @test "a gateway on loopback opens its port only while authentication is enabled" {
@@ -110,15 +82,20 @@ has_rules() {
     eventually is_closed
 }
 
-@test "finalizing fails while a gateway would close, at whichever member" {
-    start_at_version_5
-    insecure=false start_gateway --node node2
-    would_close() { [[ $(ctl upgrade finalize 2>&1) == *'gateway of node2'*--insecure* ]]; }
+@test "an older directory is not raised while a gateway would close, and all members say why" {
+    tar --extract --gzip --no-same-owner --file "$root/tests/compat/releases/9460991/data.tar.gz"
+    start_node node1 --moved
+    background "$bin/distdb-etcd" --node node1 --listen 127.0.0.1:0 2>guarded.log
+    guarded=$helper
+    eventually grep 'waiting for the daemon' guarded.log
+    start_node node2 --moved --join "$(address node1)"
+    for node in node1 node2; do
+        eventually grep 'not raised.*gateway of node1.*--insecure' $node.log
+        [[ $(of $node status reason) == *'at version 1'*'gateway of node1'*--insecure* ]]
+    done
+    expect 3 ctl --node node2 upgrade finalize
+    kill "$guarded"
+    start_gateway --node node1
+    [ "$(of node1 status raft.cluster_version)" = 6 ]
     post kv/put '{"key":"aw==","value":"dg=="}'
-    eventually holds node1 k v
-    would_close
-    kill_node gateway
-    start_gateway --node node2
-    eventually ctl upgrade finalize
-    answers_with '*"dg=="*' post kv/range '{"key":"aw=="}'
 }

@@ -4,7 +4,6 @@
 
 load ../bats/common
 load ../bats/agents
-load ../bats/version_5
 load client_files
 load etcd_users
 load interface
@@ -369,7 +368,6 @@ restored_questions() {
         kill_node "$name"
         mv "data-$name" data
     done
-    record_raised_cluster
     tar --create --sort=name --owner=0 --group=0 --numeric-owner --directory data . |
         gzip -9n >"$RECORD_TO/data.tar.gz"
 }

@@ -32,7 +32,7 @@ step_client() {
 }
 
 step_rolling() {
-    beside_release rolling.bats binary.bats addresses.bats broadcast.bats services.bats
+    beside_release rolling.bats binary.bats addresses.bats broadcast.bats services.bats old_version.bats
 }
 
 step_jobs() {

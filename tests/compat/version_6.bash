@@ -1,8 +1,7 @@
 # Leaves the kinds of data that release 0.8.0 has added, for a recording, and checks that this tree
 # acts on them. IT is `old` or `new`, and also the role of its agents. The client libraries write
 # their jobs and queues with the same code as distdbctl, so these records stand for theirs too.
-# It needs common.bash, agents.bash, and a test's directory. A recording also needs
-# ../bats/version_5.bash.
+# It needs common.bash, agents.bash, and a test's directory.
 # shellcheck shell=bash disable=SC2154
 
 # The observers' --quota. A flag counts only if it exceeds the default, a quarter of the memory.
@@ -84,36 +83,4 @@ agent_refuses_member_token() {
 # has_quota_of_observers NODE
 has_quota_of_observers() {
     [ "$(of "$1" status raft.quota_bytes)" = $OBSERVER_QUOTA_BYTES ]
-}
-
-# Leaves a cluster that was raised from version 5 in data/raised. The raise has granted `admin` to
-# the sockets' group. node1 has it in a snapshot, node2 in its log, and a continuous backup spans it.
-record_raised_cluster() {
-    local -x DISTDB_NODE=node1
-    local node follower before
-    mkdir data/raised
-    start_at_version_5 --socket-group 0
-    kill_node node1
-    start_node node1 --socket-group 0 --snapshot-every 1
-    for node in node1 node2; do wait_for $node members=2; done
-    background "$bin/distdbctl" backup --follow data/raised/follow
-    follower=$helper
-    eventually ctl backup verify data/raised/follow
-    ctl access allow role:earlier read config/web --yes
-    before=$(of node1 status applied_index)
-    eventually ctl upgrade finalize
-    ctl access allow role:later read config/web
-    echo '{"op":"access_list"}' | record_answers raised/rules
-    jq -e '[.result.rules[] | .covers // .rights[0]] == ["admin", "longer_names", "folder"]' \
-        data/raised/rules.ndjson
-    eventually has_snapshots node1 "$(of node1 status applied_index)"
-    [ "$(of node2 status snapshot_index)" -le "$before" ]
-    ctl backup raised.backup
-    eventually is_followed data/raised/follow raised.backup
-    eventually have_one_state node1 node2
-    kill -KILL "$follower"
-    for node in node1 node2; do
-        kill_node $node
-        mv "data-$node" data/raised
-    done
 }

@@ -5,7 +5,7 @@
 # This tree's cluster version.
 NEWEST=7
 # The version to which it raises older clusters by itself.
-OLDEST_SERVED=5
+OLDEST_SERVED=6
 
 # Sets $version to that of a new cluster of the daemon in $released.
 read_released_version() {

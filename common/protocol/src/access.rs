@@ -23,7 +23,7 @@ use crate::sizes::{CONTENTS_BYTES_MAX, KEY_BYTES_MAX};
 pub const STRICT_VERSION: u32 = 6;
 
 /// The id of the `wait` for `stopping` of a gateway that would close its port at
-/// [`STRICT_VERSION`]. By this id, `upgrade finalize` finds such a gateway.
+/// [`STRICT_VERSION`]. By this id, a node finds such a gateway before it raises an older version.
 #[doc(hidden)]
 pub const GUARDED_GATEWAY_ID: u64 = 0x0006_e7cd_e7cd;
 
@@ -139,7 +139,7 @@ pub struct AccessRule {
     pub rights: Vec<Right>,
     /// The key prefix that the rule covers; empty for all keys.
     pub prefix: String,
-    /// From cluster version 6, what a prefix that ends in a letter or digit covers.
+    /// What a prefix that ends in a letter or digit covers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub covers: Option<Coverage>,
 }

@@ -16,7 +16,7 @@ pub const PROTOCOL: u32 = 7;
 
 /// The oldest cluster version that this node serves: that of the previous release. A cluster at an
 /// older version still opens, and is raised to this one by itself.
-pub const PROTOCOL_MIN: u32 = 5;
+pub const PROTOCOL_MIN: u32 = 6;
 
 /// The maximum size of a [`Hello`]. A longer first frame on a connection is treated as garbage.
 pub const HELLO_BYTES_MAX: usize = 4_096;
@@ -30,9 +30,9 @@ const HEARTBEAT_MAX: Duration = Duration::from_secs(3_600);
 pub struct Hello {
     /// The oldest protocol version that the sender speaks.
     pub protocol_min: u32,
-    /// The newest protocol version that the sender offers to release 0.7.0. See [`Self::newest`].
+    /// The newest protocol version that the sender speaks; but see [`Self::newest`].
     pub protocol_max: u32,
-    /// The newest protocol version that the sender speaks. Release 0.7.0 does not send it.
+    /// The newest protocol version that the sender offers to release 0.8.0, which requires it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub protocol_newest: Option<u32>,
     /// The sender's cluster; `None` until the sender has joined one.
@@ -78,7 +78,7 @@ pub struct Hello {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limits: Option<StorageLimits>,
     /// Whether the sender understands incremental repair in broadcast mode. Every supported release
-    /// does, so this tells it from an earlier one with the same protocol version.
+    /// does, but release 0.8.0 refuses a peer that does not say so.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub repairs_incrementally: bool,
     /// Whether the sender runs with `--observer`. A joining node is then never given a vote.
@@ -156,9 +156,6 @@ pub enum HelloError {
         "it speaks peer protocol {0} to {1}, this node up to {PROTOCOL}; upgrade the older one"
     )]
     Version(u32, u32),
-    /// The peer runs a release from which there is no rolling upgrade.
-    #[error("one of the two nodes runs a release before 0.7.0; upgrade that one to 0.7.0 first")]
-    Release,
     /// The address leads back to this node.
     #[error("it is this node itself")]
     Itself,
@@ -225,11 +222,12 @@ impl Hello {
 
     /// Returns the newest protocol version that the sender speaks.
     ///
-    /// That can be above `protocol_max`. A leader of release 0.7.0 raises the cluster version only
-    /// to the highest `protocol_max` of the members, and only if all of them support it. So a node
-    /// offers no more than [`PROTOCOL_MIN`] until its cluster has reached that version.
+    /// A leader raises the cluster version only to the highest one that a member offers, and only
+    /// if all of them support it. So until its cluster has reached [`PROTOCOL_MIN`], a node offers no
+    /// more in the field that the previous release reads. Release 0.8.0 reads `protocol_newest`, and
+    /// lowers its own `protocol_max`.
     pub fn newest(&self) -> u32 {
-        self.protocol_newest.unwrap_or(self.protocol_max)
+        self.protocol_newest.unwrap_or(0).max(self.protocol_max)
     }
 
     /// Whether the sender of this hello has missed a `distdbd recover` that this node has gone
@@ -249,13 +247,7 @@ impl Hello {
     /// Returns why the peer is refused. The error is sent to the peer, so it reveals no details
     /// beyond those in the peer's own hello.
     pub fn check(&self, theirs: &Self, relation: Relation) -> Result<(), HelloError> {
-        if theirs.protocol_min > self.newest() {
-            return Err(HelloError::Version(theirs.protocol_min, theirs.newest()));
-        }
-        if !theirs.repairs_incrementally {
-            return Err(HelloError::Release);
-        }
-        if theirs.newest() < self.protocol_min {
+        if theirs.protocol_min > self.newest() || theirs.newest() < self.protocol_min {
             return Err(HelloError::Version(theirs.protocol_min, theirs.newest()));
         }
         self.check_relation(theirs, relation)?;
@@ -363,18 +355,13 @@ mod tests {
 
     #[test]
     fn only_the_previous_release_is_accepted_among_the_earlier_ones() {
-        let check = |protocol_max, repairs_incrementally| {
-            let theirs = Hello {
-                protocol_min: 1,
-                protocol_max,
-                protocol_newest: None,
-                repairs_incrementally,
-                ..hello(2, "b", Some(7))
-            };
+        let check = |protocol_max, protocol_newest| {
+            let theirs =
+                Hello { protocol_min: 1, protocol_max, protocol_newest, ..hello(2, "b", Some(7)) };
             hello(1, "a", Some(7)).check(&theirs, Relation::Member(Keys::default()))
         };
-        assert_eq!(check(5, true), Ok(()));
-        assert_eq!([check(5, false), check(4, false)], [const { Err(HelloError::Release) }; 2]);
+        assert_eq!([check(6, Some(6)), check(5, Some(6))], [Ok(()), Ok(())]);
+        assert_eq!(check(5, None), Err(HelloError::Version(1, 5)));
     }
 
     /// Released versions compare these exact texts.

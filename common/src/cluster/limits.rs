@@ -1,7 +1,7 @@
 //! Decides how much data and history a cluster may hold.
 //!
-//! Every member holds everything in memory. So from cluster version 6, the defaults follow the
-//! smallest member, whoever leads, and one quota covers all three modes.
+//! Every member holds everything in memory. So the defaults follow the smallest member, whoever
+//! leads, and one quota covers all three modes.
 
 use std::collections::BTreeMap;
 
@@ -43,7 +43,7 @@ pub(crate) struct Limits {
 }
 
 impl Limits {
-    /// The limits of version 5, which are those of the `leader` alone.
+    /// The limits of the `leader` alone, which applied before cluster version 6.
     pub(crate) fn of_leader(leader: StorageLimits) -> Self {
         Self {
             quota_bytes: leader.quota_bytes,
@@ -55,7 +55,7 @@ impl Limits {
         }
     }
 
-    /// The limits from version 6. `members` includes the leader.
+    /// The limits of a cluster with these `members`, which include the leader.
     pub(crate) fn of_members(leader: StorageLimits, members: &[StorageLimits]) -> Self {
         let memory = members.iter().map(|own| own.memory_bytes).min().unwrap_or(u64::MAX);
         let quota =

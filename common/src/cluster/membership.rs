@@ -174,9 +174,6 @@ impl Membership {
         self.observe(Event::Start { incarnation: self.incarnation });
         self.beat_due = Some(now.next_beat(self.config.heartbeat_interval));
         if self.cluster.is_some() {
-            if self.other_members().next().is_none() {
-                self.save_old_version_as_raised();
-            }
             self.announce_self();
             self.start_absence_timers(now);
             self.end_if_removed();

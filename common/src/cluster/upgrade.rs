@@ -33,7 +33,7 @@ pub(crate) fn admins_to_keep(
     let gateways = names(|exposure| exposure.has_guarded_gateway);
     if !gateways.is_empty() && !state.accounts.is_enabled() {
         let message = format!("version 6 would close the port of the etcd gateway of {gateways}");
-        let hint = "give it --client-ca, enable etcd's authentication, or give it --insecure";
+        let hint = "restart the gateway with --client-ca or --insecure, or stop it";
         return Err(Failure::new(ErrorCode::ConditionFailed, message).with_hint(hint));
     }
     let open = names(|exposure| exposure.socket.is_open);
@@ -41,8 +41,8 @@ pub(crate) fn admins_to_keep(
         let message = format!(
             "version 6 would lock out the users of the socket of {open}, which all can open"
         );
-        let hint = "first give each user or group a rule, as in distdbctl access allow @GROUP admin \
-                    --yes, or distdbctl access allow USER read,write PREFIX/ --yes";
+        let hint = "restart these members with --socket-mode 0660; after the raise, add rules with \
+                    distdbctl access allow, and open the sockets again";
         return Err(Failure::new(ErrorCode::ConditionFailed, message).with_hint(hint));
     }
     let groups = members.iter().filter_map(|(_, exposure)| exposure.socket.group.clone());

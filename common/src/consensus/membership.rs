@@ -28,7 +28,8 @@ pub enum NotNow {
     /// An earlier change is not committed yet, and only one change at a time is safe (thesis §4.1;
     /// M2).
     OtherChange,
-    /// The cluster version is below [`PROTOCOL_MIN`], and the leader has yet to raise it.
+    /// The cluster version is below [`PROTOCOL_MIN`], and the leader has yet to raise it. Only the
+    /// raise and the removal of a member may be proposed.
     OldVersion,
 }
 
@@ -57,18 +58,24 @@ impl Raft {
         Ok(())
     }
 
-    /// At the leader: proposes to raise a cluster version below [`PROTOCOL_MIN`] to that version.
+    /// At the leader: proposes to raise a cluster version below [`PROTOCOL_MIN`] to that version,
+    /// with [`Configuration::admins`].
     ///
     /// Unlike `upgrade finalize`, this needs only a majority, because a member that lacks the
     /// version can't connect. The entries of earlier leaders precede the raise in the log, so all
     /// members apply them by the old rules.
-    pub(super) fn raise_old_version(&mut self, now: Time, effects: &mut Effects) {
+    pub(crate) fn raise_old_version(
+        &mut self,
+        now: Time,
+        admins: Vec<String>,
+        effects: &mut Effects,
+    ) {
         if self.check_change() == Err(NotNow::OldVersion)
             && !self.is_transferring()
             && self.check_reserves(now, self.configuration()).is_ok()
             && let Some(next) = self.configuration().after(&Change::Version(PROTOCOL_MIN))
         {
-            self.append_configuration(now, next, effects);
+            self.propose_configuration(now, next.with_admins(admins), effects);
         }
     }
 
@@ -89,16 +96,8 @@ impl Raft {
         next: Configuration,
         effects: &mut Effects,
     ) -> EntryId {
-        assert_eq!(self.check_change(), Ok(()), "one change at a time");
-        self.append_configuration(now, next, effects)
-    }
-
-    fn append_configuration(
-        &mut self,
-        now: Time,
-        next: Configuration,
-        effects: &mut Effects,
-    ) -> EntryId {
+        let is_safe = matches!(self.check_change(), Ok(()) | Err(NotNow::OldVersion));
+        assert!(is_safe, "one change at a time");
         let before = self.configuration();
         let removed = next.removed().last().filter(|node| !before.is_removed(**node)).copied();
         let payload = Payload::Configuration(Box::new(next.clone()));

@@ -75,7 +75,8 @@ impl Node {
         let mut status =
             Status { ready, reason, wal_bytes: host.wal_bytes, ..self.status_of_modes(now) };
         let gives_advice = self.raft_mode.is_none() && host.out_of_service.is_none();
-        if let Some(advice) = self.membership.upgrade_advice().filter(|_| gives_advice) {
+        let advice = || self.raise_held_by().or_else(|| self.membership.upgrade_advice());
+        if gives_advice && let Some(advice) = advice() {
             status.reason = format!("{}; {advice}", status.reason);
         }
         for peer in status.peers.iter_mut().filter(|peer| peer.state == PeerState::Down) {

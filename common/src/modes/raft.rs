@@ -181,6 +181,7 @@ impl Protocol for RaftMode {
 
     fn flush(&mut self, now: Time, effects: &mut Effects) {
         let before = effects.observed();
+        self.propose_raise(now, effects);
         if self.clients.needs_routing() {
             self.dispatch(now, effects);
         }

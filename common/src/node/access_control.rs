@@ -122,7 +122,7 @@ impl Node {
                 }
             }
         }
-        self.check_rules_are_current(&call.request, user)
+        self.check_rules_are_current(&call.request)
     }
 
     /// Checks that the user has access to a lease's keys or locks, if `request` shows or renews
@@ -202,17 +202,10 @@ impl Node {
     ///
     /// Exception: without a leader, writes in causal and broadcast mode are allowed. Those modes
     /// must stay writable without a quorum, even though no node can be sure of the rules then.
-    fn check_rules_are_current(&self, request: &Request, user: &User) -> Result<(), Failure> {
+    fn check_rules_are_current(&self, request: &Request) -> Result<(), Failure> {
         let Some(raft_mode) = &self.raft_mode else { return Ok(()) };
         let Err(failure) = raft_mode.check_applying() else { return Ok(()) };
-        // Still allow deleting keys in causal or broadcast mode. A full disk may be why this node
-        // can't apply entries. Then only its own clients can free space, by deleting causal keys.
-        //
-        // This is limited to local Unix users, while all of them are administrators anyway.
-        let frees_space = matches!(request, Request::Delete(_))
-            && !raft_mode.state().rules.bind_local_users()
-            && !user.is_role();
-        let is_local = raft_mode.raft().leader().is_none() || frees_space;
+        let is_local = raft_mode.raft().leader().is_none();
         let is_refused =
             request.may_change() && (!is_local || self.mode_of_write(request) == Mode::Raft);
         if is_refused { Err(failure) } else { Ok(()) }

@@ -1,11 +1,10 @@
-//! What only a member itself knows, and its peers need for `health`, `member remove` and
-//! `upgrade finalize`.
+//! What only a member itself knows, and its peers need for `health`, `member remove` and the
+//! raise of an old cluster version.
 //!
-//! Notices concern one link, and are never stored. Release 0.7.0 can't read them, and gets none.
+//! Notices concern one link, and are never stored.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use distdb_protocol::access::STRICT_VERSION;
 use distdb_protocol::clock::VectorClock;
 use distdb_protocol::identity::{InvitationId, NodeId, NodeName};
 use serde::{Deserialize, Serialize};
@@ -43,12 +42,9 @@ pub struct Faults {
 pub(super) struct Notices {
     /// The secret in this node's `--secret-file`.
     secret: Option<InvitationId>,
-    /// The peers that can read notices. Some may have disconnected.
-    listeners: BTreeSet<NodeId>,
-    /// This node's faults, as all listeners but those in `new` know them.
+    /// This node's faults, as all peers but those in `new` know them.
     announced: Faults,
-    /// Likewise for [`Exposure::has_guarded_gateway`], while the cluster needs to know.
-    has_guarded_gateway: Option<bool>,
+    /// The peers that have connected since the last flush.
     new: Vec<NodeId>,
     faults: BTreeMap<NodeId, Faults>,
     /// For each member that has stopped cleanly: the epoch of its entry in the member list, which
@@ -60,30 +56,27 @@ impl Notices {
     pub(super) fn set_secret(&mut self, secret: Option<InvitationId>) {
         self.secret = secret;
     }
+
+    pub(super) fn new_peers(&self) -> &[NodeId] {
+        &self.new
+    }
 }
 
 impl Node {
     pub(super) fn begin_notices(&mut self, hello: &Hello) {
-        let Notices { listeners, new, faults, stops, .. } = &mut self.notices;
+        let Notices { new, faults, stops, .. } = &mut self.notices;
         let is_kept = |id: &NodeId| *id != hello.node && self.membership.member(*id).is_some();
-        listeners.retain(|id| *id != hello.node && self.membership.is_connected(*id));
         faults.retain(|id, _| is_kept(id));
         // A stopping process may accept one more link, so only a later epoch voids its report.
         stops.retain(|id, (epoch, _)| is_kept(id) || *id == hello.node && hello.epoch <= *epoch);
-        if hello.protocol_newest.is_some() {
-            listeners.insert(hello.node);
-            new.push(hello.node);
-        }
+        new.push(hello.node);
+        self.raise_checks.exposures.remove(&hello.node);
     }
 
     pub(super) fn on_notice(&mut self, from: NodeId, notice: Notice) {
         match notice {
             Notice::Faults(faults) => drop(self.notices.faults.insert(from, faults)),
-            Notice::Exposure(exposure) => {
-                if let Some(raft_mode) = &mut self.raft_mode {
-                    raft_mode.on_exposure(from, exposure);
-                }
-            }
+            Notice::Exposure(exposure) => drop(self.raise_checks.exposures.insert(from, exposure)),
             Notice::Limits(limits) => self.hear_limits(limits),
             Notice::Stopped(clock) => {
                 let Some(member) = self.membership.member(from) else { return };
@@ -97,7 +90,7 @@ impl Node {
         let faults = self.own_faults();
         let new = std::mem::take(&mut self.notices.new);
         if std::mem::replace(&mut self.notices.announced, faults) != faults {
-            self.notify(&self.notices.listeners, &Notice::Faults(faults), effects);
+            self.notify(self.membership.peers(), &Notice::Faults(faults), effects);
         } else if faults != Faults::default() {
             self.notify(&new, &Notice::Faults(faults), effects);
         }
@@ -107,42 +100,17 @@ impl Node {
                 self.notify(&new, &Notice::Limits(absent), effects);
             }
         }
-        if self.raft().is_some_and(|raft| (1..STRICT_VERSION).contains(&raft.version())) {
-            self.announce_exposure(&new, effects);
-        }
-    }
-
-    fn announce_exposure(&mut self, new: &[NodeId], effects: &mut Effects<Self>) {
-        let has_guarded_gateway = self.waits.has_guarded_gateway();
-        let before = self.notices.has_guarded_gateway.replace(has_guarded_gateway);
-        let is_changed = before != Some(has_guarded_gateway);
-        if !is_changed && new.is_empty() {
-            return;
-        }
-        let socket = self.config.policy.socket.clone();
-        let notice = Notice::Exposure(Exposure { socket, has_guarded_gateway });
-        if is_changed {
-            self.notify(&self.notices.listeners, &notice, effects);
-            self.on_notice(self.config.node, notice);
-        } else {
-            self.notify(new, &notice, effects);
-        }
     }
 
     /// Tells the peers which causal writes this node holds, once it accepts no more.
     pub(super) fn announce_last_writes(&self, effects: &mut Effects<Self>) {
         if let Some(causal) = self.causal.as_ref().filter(|_| self.has_causal_keys()) {
-            self.notify(&self.notices.listeners, &Notice::Stopped(causal.clock().clone()), effects);
+            self.notify(self.membership.peers(), &Notice::Stopped(causal.clock().clone()), effects);
         }
     }
 
-    fn notify<'a>(
-        &self,
-        peers: impl IntoIterator<Item = &'a NodeId>,
-        notice: &Notice,
-        effects: &mut Effects<Self>,
-    ) {
-        for peer in peers.into_iter().filter(|peer| self.is_connected(**peer)) {
+    pub(super) fn notify(&self, peers: &[NodeId], notice: &Notice, effects: &mut Effects<Self>) {
+        for peer in peers.iter().filter(|peer| self.is_connected(**peer)) {
             effects.send(*peer, Message::Notice(notice.clone()));
         }
     }

@@ -1,11 +1,10 @@
 //! Applies the cluster's limits ([`crate::cluster::limits`]) to the writes of all modes, to joining
-//! nodes, and to `upgrade finalize`.
+//! nodes, and to the raise of an old cluster version.
 
-use distdb_protocol::access::STRICT_VERSION;
 use distdb_protocol::identity::{NodeId, NodeName};
 use distdb_protocol::modes::Mode;
 use distdb_protocol::ops::failure::{ErrorCode, Failure};
-use distdb_protocol::ops::request::{Call, Request};
+use distdb_protocol::ops::request::Call;
 use distdb_store::kv::command::Tag;
 use distdb_store::kv::revision_jump::may_follow_restore;
 use distdb_store::kv::session::too_many_clients;
@@ -26,14 +25,17 @@ const KEY_BYTES: u64 = 256;
 const FLAGS_HINT: &str = "give the smallest member more memory, delete keys, run \
                           distdbctl compact REVISION, or set distdbd's --quota and --history-size";
 
+/// A member whose limits are unknown is taken to have at least this much memory.
+const MEMORY_BYTES_MIN: u64 = 64 << 20;
+
 #[derive(Debug)]
 pub(super) struct Quota {
     saved: SavedLimits,
     /// Rises whenever `saved` must be stored again.
     changes: u64,
     limits: Limits,
-    /// What `limits` was chosen for: `changes`, the number of members, the leader and the version.
-    chosen_for: Option<(u64, usize, Option<NodeId>, u32)>,
+    /// What `limits` was chosen for: `changes`, the number of members and the leader.
+    chosen_for: Option<(u64, usize, Option<NodeId>)>,
     /// While no majority has this node's recent writes: the smallest size of the data since one did.
     base_bytes: Option<u64>,
     /// The part of the quota that a history uses which is kept above its limit.
@@ -93,15 +95,14 @@ impl Node {
 
     /// Chooses the limits again if that is due, and passes them to raft mode.
     pub(super) fn update_limits(&mut self) {
-        let version = self.cluster_version();
         let (reached, all) = self.side();
-        let facts = Some((self.quota.changes, all, self.raft().and_then(Raft::leader), version));
+        let facts = Some((self.quota.changes, all, self.raft().and_then(Raft::leader)));
         if std::mem::replace(&mut self.quota.chosen_for, facts) != facts {
-            self.quota.limits = self.choose_limits(version, None);
+            self.quota.limits = self.choose_limits(None);
         }
         let limits = self.quota.limits;
         let history = self.history_bytes();
-        let used = self.used_bytes(&limits, version);
+        let used = self.used_bytes(&limits);
         // A new cluster has no history to keep, so its first allowance need not wait for a leader.
         let is_new = self.founder && self.quota.saved.history_allowance.is_none();
         let sizes = (is_new || self.has_caught_up()).then_some((used, history));
@@ -115,7 +116,7 @@ impl Node {
         *changes += u64::from(allowance != former || base.is_some() != saved.base_bytes.is_some());
         saved.history_allowance = Some(allowance);
         saved.base_bytes = base;
-        let other_bytes = self.bytes_of_other_modes(&limits, version);
+        let other_bytes = self.bytes_of_other_modes(&limits);
         let (limits, excess) = limits.with_allowance(allowance, history);
         self.quota.excess_bytes = excess;
         if let Some(raft_mode) = &mut self.raft_mode {
@@ -164,29 +165,30 @@ impl Node {
         (self.membership.peers().len() + 1, self.membership.members().len().max(1))
     }
 
-    fn choose_limits(&self, version: u32, joining: Option<StorageLimits>) -> Limits {
-        let own = StorageLimits::from(&self.config);
+    fn limits_of_leader(&self) -> StorageLimits {
         let mut known = self.quota.saved.members.0.values();
         let leader = self.raft().and_then(Raft::leader);
-        let leader = known.find(|known| Some(known.node) == leader).map_or(own, |of| of.limits);
-        if version < STRICT_VERSION {
-            return Limits::of_leader(leader);
-        }
+        let leader = known.find(|known| Some(known.node) == leader);
+        leader.map_or(StorageLimits::from(&self.config), |known| known.limits)
+    }
+
+    fn choose_limits(&self, joining: Option<StorageLimits>) -> Limits {
+        let own = StorageLimits::from(&self.config);
         let others = self.limits_of_others().map(|(_, limits)| limits);
         let members: Vec<_> = others.chain(joining).chain([own]).collect();
-        Limits::of_members(leader, &members)
+        Limits::of_members(self.limits_of_leader(), &members)
     }
 
-    fn used_bytes(&self, limits: &Limits, version: u32) -> u64 {
-        let raft = self.raft_mode.as_ref().map_or(0, |raft_mode| limits.used_by(raft_mode.state()));
-        raft + self.bytes_of_other_modes(limits, version)
+    fn used_bytes(&self, limits: &Limits) -> u64 {
+        self.bytes_of_raft_mode(limits) + self.bytes_of_other_modes(limits)
     }
 
-    /// The size of the keys in causal and broadcast mode, as far as it counts at `version`.
-    fn bytes_of_other_modes(&self, limits: &Limits, version: u32) -> u64 {
-        if version < STRICT_VERSION {
-            return 0;
-        }
+    fn bytes_of_raft_mode(&self, limits: &Limits) -> u64 {
+        self.raft_mode.as_ref().map_or(0, |raft_mode| limits.used_by(raft_mode.state()))
+    }
+
+    /// The size of the keys in causal and broadcast mode, as far as it counts against the quota.
+    fn bytes_of_other_modes(&self, limits: &Limits) -> u64 {
         let causal = self.causal.as_ref().map(Causal::store);
         let causal = causal.map_or(0, |store| store.saved_bytes() + store.keys() * KEY_BYTES);
         let store = self.broadcast.store();
@@ -234,13 +236,12 @@ impl Node {
 
     /// Says why the data is too large for `reached` members, if it is.
     fn shortage_among(&self, reached: usize) -> Option<String> {
-        let version = self.cluster_version();
         let Quota { limits, base_bytes, excess_bytes, .. } = &self.quota;
-        let used = self.used_bytes(limits, version) + excess_bytes;
+        let used = self.used_bytes(limits) + excess_bytes;
         let (_, all) = self.side();
         let base = used.min(base_bytes.unwrap_or(used));
         let quota = limits.quota_of_side(base, reached, all)?;
-        (version >= STRICT_VERSION && used >= quota).then(|| {
+        (used >= quota).then(|| {
             if Some(quota) == limits.quota_bytes {
                 format!("{used} of {quota} bytes are in use")
             } else {
@@ -253,43 +254,51 @@ impl Node {
     /// member, nor is a node that fills a seat of a restored cluster.
     pub(super) fn check_size_of(&self, joining: &Hello) -> Result<(), Refusal> {
         let name = &joining.name;
-        let version = self.cluster_version();
-        let next = self.choose_limits(version, joining.limits);
+        let next = self.choose_limits(joining.limits);
         let is_replacement = self.quota.saved.members.0.contains_key(name)
             || self.membership.members().named(name).is_some()
             || self.raft_mode.as_ref().is_some_and(|raft_mode| {
                 let seats = raft_mode.raft().configuration().seats();
                 may_follow_restore(raft_mode.state().revision) && self.side().1 < seats
             });
-        if is_replacement || next == self.choose_limits(version, None) {
+        if is_replacement || next == self.choose_limits(None) {
             return Ok(());
         }
         if self.raft_mode.as_ref().is_some_and(|raft_mode| !raft_mode.knows_modes()) {
             return Err(Refusal::for_now("the contacted node has yet to receive the data"));
         }
-        self.check_limits(&next, version).map_err(|harm| {
+        let limits = self.choose_limits(None);
+        let used = (self.used_bytes(&limits), self.used_bytes(&next));
+        limits.check_change(&next, used, self.history_bytes()).map_err(|harm| {
             let reason = format!("{name} is too small, and would {harm}; {FLAGS_HINT}");
             Refusal { reason, is_final: true }
         })
     }
 
-    /// Refuses the raise to version 6 if its limits would stop writes or cut the history.
-    pub(super) fn check_size_for_raise(&self, request: &Request) -> Result<(), Failure> {
-        if !matches!(request, Request::UpgradeFinalize) || self.cluster_version() >= STRICT_VERSION
-        {
-            return Ok(());
-        }
-        let next = self.choose_limits(STRICT_VERSION, None);
-        self.check_limits(&next, STRICT_VERSION).map_err(|harm| {
-            let message = format!("the limits of version {STRICT_VERSION} would {harm}");
-            Failure::new(ErrorCode::ConditionFailed, message).with_hint(FLAGS_HINT)
+    /// Refuses the raise to version 6 if its limits would stop writes or cut the history. Before
+    /// it, the leader's limits applied, and only to raft mode. `absent` stands for a member whose
+    /// limits are unknown.
+    pub(super) fn check_size_for_raise(
+        &self,
+        absent: Option<StorageLimits>,
+    ) -> Result<(), Failure> {
+        let before = Limits::of_leader(self.limits_of_leader());
+        let next = self.choose_limits(absent);
+        let used = (self.bytes_of_raft_mode(&before), self.used_bytes(&next));
+        before.check_change(&next, used, self.history_bytes()).map_err(|harm| {
+            let message = format!("the limits of version 6 would {harm}");
+            Failure::new(ErrorCode::ConditionFailed, message).with_hint(
+                "give the smallest member more memory, or restart the members with a higher \
+                 --quota and --history-size",
+            )
         })
     }
 
-    fn check_limits(&self, next: &Limits, next_version: u32) -> Result<(), String> {
-        let version = self.cluster_version();
-        let limits = self.choose_limits(version, None);
-        let used = (self.used_bytes(&limits, version), self.used_bytes(next, next_version));
-        limits.check_change(next, used, self.history_bytes())
+    /// Whether the limits of `member` are unknown, and could be too low for version 6.
+    pub(super) fn may_be_too_small(&self, member: &NodeName) -> bool {
+        let own = StorageLimits::from(&self.config);
+        let smallest = StorageLimits { memory_bytes: MEMORY_BYTES_MIN, ..own };
+        !self.quota.saved.members.0.contains_key(member)
+            && self.check_size_for_raise(Some(smallest)).is_err()
     }
 }

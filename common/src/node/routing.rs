@@ -1,8 +1,7 @@
 //! Routes each request to its mode, and answers the requests that need no mode.
 
-use distdb_protocol::access::{ROLE, ends_in_name};
+use distdb_protocol::access::ends_in_name;
 use distdb_protocol::modes::{Mode, Rule};
-use distdb_protocol::ops::access::{Allow, Disallow};
 use distdb_protocol::ops::admin::Cancel;
 use distdb_protocol::ops::failure::{ErrorCode, Failure};
 use distdb_protocol::ops::keys::{Element, Range, Resolve, Selection};
@@ -27,18 +26,13 @@ impl Node {
         effects: &mut Effects<Self>,
     ) {
         let permitted = self.permit(&mut call);
-        let permitted = permitted.and_then(|()| self.check_size_for_raise(&call.request));
+        let permitted = permitted.and_then(|()| self.check_finalize(&call.request));
         if let Err(failure) = permitted.and_then(|()| self.check_removal(now, &call.request)) {
             return effects.answer(id, Answer::Reply(self.header(), Err(failure)));
         }
         self.track_read(id, &call);
         if let Request::MemberUrls(urls) = &mut call.request {
             urls.member = Some(self.config.node);
-        }
-        if let Request::AccessAllow(Allow { who, yes, .. })
-        | Request::AccessRemove(Disallow { who, yes, .. }) = &mut call.request
-        {
-            *yes |= who.starts_with(ROLE);
         }
         if let Some(target) = self.route(&call.request) {
             return self.dispatch_to_mode(now, id, call, target, effects);

@@ -64,6 +64,7 @@ impl Event {
             | Self::DonorBehind { .. }
             | Self::Repair { .. }
             | Self::NameTaken { .. }
+            | Self::RaiseHeld { .. }
             | Self::ImplausibleWallClock { .. }
             | Self::Broadcast(_) => false,
             Self::BecomePreCandidate { .. }

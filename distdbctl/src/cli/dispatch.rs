@@ -9,7 +9,7 @@ use crate::cmd::cluster::debug_bundle::{self, DebugCommand};
 use crate::cmd::cluster::member::flags::MemberCommand;
 use crate::cmd::cluster::member::{self, agents, credentials, placement};
 use crate::cmd::cluster::status::{self, StatusArgs};
-use crate::cmd::cluster::{access, backup, bridge, explain, secret, wait};
+use crate::cmd::cluster::{backup, bridge, explain, secret, wait};
 use crate::cmd::config::{apply, compact, diff, edit, history, revert};
 use crate::cmd::data::lease::{self, LeaseCommand};
 use crate::cmd::data::{add_remove, call, conflicts, delete, export, import, list, watch};
@@ -99,7 +99,6 @@ pub(crate) fn run(args: CliArgs, output: &mut CliOutputStreams) -> Result<CliExi
         Command::Member(MemberCommand::Prune { down_for, dry_run }) => {
             member::prune(&mut client()?, down_for, dry_run, output)
         }
-        Command::Access(command) => access::run(&mut client()?, command, output),
         Command::Member(MemberCommand::Agents) => agents::list(&mut client()?, output),
         Command::Debug(DebugCommand::Bundle { file, keys }) => {
             debug_bundle::bundle(globals, &file, keys, output)

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use distdb_client::Config;
 use distdb_client::tokio::NodeLineReader;
-use distdb_protocol::access::{GUARDED_GATEWAY_ID, STRICT_VERSION};
+use distdb_protocol::access::GUARDED_GATEWAY_ID;
 use distdb_protocol::client::pipeline::id_of;
 use distdb_protocol::client::{Error, ErrorKind, decode};
 use distdb_protocol::ops::Id;
@@ -107,8 +107,7 @@ impl DaemonConnection {
 
     /// Fails with [`UNAUTHENTICATED`] if nothing would authenticate the gateway's clients.
     async fn check_authentication(&mut self, status: &Status) -> Result<(), Error> {
-        let version = status.raft.as_ref().map_or(0, |raft| raft.cluster_version);
-        if !self.is_guarded || version < STRICT_VERSION {
+        if !self.is_guarded || status.raft.is_none() {
             return Ok(());
         }
         let query = AuthQuery { ask: AuthQuestion::Status, read: Some(Read::Stale) };

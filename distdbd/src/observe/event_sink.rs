@@ -139,6 +139,7 @@ fn log(names: &NodeNameCache, event: &Event) {
         Event::Member { id, name, address } => {
             tracing::info!(%name, %id, address, "learned of a member");
         }
+        Event::RaiseHeld { reason } => tracing::warn!("the version is not raised: {reason}"),
         Event::NameTaken { id, name } => {
             tracing::warn!(%name, %id, "refused a node: its name is taken");
         }

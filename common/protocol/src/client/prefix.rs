@@ -92,11 +92,6 @@ impl<'a> NeighbourSearch<'a> {
         self.prefix
     }
 
-    /// Whether a key lies below the prefix and a slash.
-    pub fn has_own_folder(&self) -> bool {
-        self.has_own_folder
-    }
-
     /// Returns a key that the prefix probably matches by accident. Without any folder, as with the
     /// keys `job1` and `job2`, the prefix `job` can only mean all of them.
     pub fn neighbour(&self) -> Option<&Key> {

@@ -12,11 +12,10 @@ use crate::ops::failure::Failure;
 request_struct! {
     /// Grants permissions to a user or a group.
     Allow(who: String, rights: Vec<Right>) {
-        /// The key prefix that the permissions cover; empty for all keys. From cluster version 6,
-        /// one that ends in a letter or digit covers only that key and the folder below it.
+        /// The key prefix that the permissions cover; empty for all keys. One that ends in a letter
+        /// or digit covers only that key and the folder below it.
         prefix: String = String::new(),
-        /// At cluster version 5, must be true to add the first rule for a local user or group,
-        /// which locks out all other users.
+        /// Has no effect.
         yes: bool = false,
     }
 }
@@ -51,8 +50,7 @@ request_struct! {
         rights: Option<Vec<Right>> = None,
         /// Changes only the rule with exactly this prefix; default: all rules of `who`.
         prefix: Option<String> = None,
-        /// At cluster version 5, confirms removing the last rule, which lets everybody do
-        /// everything.
+        /// Has no effect.
         yes: bool = false,
     }
 }

@@ -138,7 +138,7 @@ impl Limited<'_> {
             }
             Selection::Prefix(prefix) if !self.rules.give_all(self.user, right, &prefix) => {
                 let what = format!("{right} for the prefix {prefix:?}");
-                if !self.rules.is_strict || !ends_in_name(&prefix) {
+                if !ends_in_name(&prefix) {
                     return Err(self.lacks(&what, right, &prefix));
                 }
                 // A rule for this prefix would cover only its folder.

@@ -154,7 +154,6 @@ impl Membership {
             same_members: false,
         };
         self.links.connect(now, peer, link);
-        self.save_old_version_as_raised();
         self.send_version(hello);
         self.merge_hello(hello.clone());
         self.send(peer, MembershipGossip::Members(self.members.clone()));

@@ -7,9 +7,9 @@
 //!    a member that has missed the change, or has just joined, is sent the version when it
 //!    connects, and an older daemon is refused.
 //!
-//! A stored version below [`PROTOCOL_MIN`] counts as that version, and step 3 raises the peers to
-//! it. It is saved only once the node has a link, or is the only member. So a node that its peers
-//! refuse can still go back to its former release.
+//! A stored version below [`PROTOCOL_MIN`] counts as that version. It is saved and announced only
+//! once the node has found the raise harmless, and has a link or is the only member. So a node that
+//! its peers refuse can still go back to its former release.
 //!
 //! The version only grows, so no consensus is needed. A cluster with a Raft log stores its version
 //! in that log instead.
@@ -36,9 +36,16 @@ impl Membership {
         self.members.version().max(PROTOCOL_MIN)
     }
 
-    pub(super) fn save_old_version_as_raised(&mut self) {
-        if let Some(version) = self.version() {
-            self.is_unsaved |= self.members.raise_version(version);
+    /// Whether the cluster has no Raft log, and its stored version has yet to be raised.
+    pub(crate) fn has_old_version(&self) -> bool {
+        self.version().is_some() && self.members.version() < PROTOCOL_MIN
+    }
+
+    /// Saves and announces [`PROTOCOL_MIN`], unless this node reaches none of its peers.
+    pub(crate) fn raise_old_version(&mut self) {
+        if !self.peers().is_empty() || self.other_members().next().is_none() {
+            self.is_unsaved |= self.members.raise_version(PROTOCOL_MIN);
+            self.spread_version();
         }
     }
 
@@ -92,15 +99,14 @@ impl Membership {
     /// Sends the cluster version to a newly connected peer, if the peer supports it but has not
     /// adopted it yet. A peer reports its current cluster version as `hello.protocol_min`.
     pub(super) fn send_version(&mut self, hello: &Hello) {
-        let has_changed =
-            |version: &u32| hello.protocol_min < *version && *version <= hello.newest();
-        if let Some(version) = self.version().filter(has_changed) {
+        let version = self.members.version();
+        if self.version().is_some() && hello.protocol_min < version && version <= hello.newest() {
             self.send(hello.node, MembershipGossip::Version(version));
         }
     }
 
     fn spread_version(&mut self) {
-        let version = self.served_version();
+        let version = self.members.version();
         let knowing = self.links.iter().filter(|(_, link)| link.version >= version);
         for peer in knowing.map(|(peer, _)| peer).collect::<Vec<NodeId>>() {
             self.send(peer, MembershipGossip::Version(version));

@@ -177,16 +177,21 @@ fn a_long_deletion_holds_up_nobody_and_takes_nothing_later() {
 /// A node that its peers refuse must be able to go back to its former release.
 #[test]
 fn an_old_version_is_saved_as_raised_only_with_a_link_or_alone() {
-    assert_eq!(restored(Store::default()).membership.members().version(), PROTOCOL_MIN);
+    let mut alone = restored(Store::default());
+    alone.membership.raise_old_version();
+    assert_eq!(alone.membership.members().version(), PROTOCOL_MIN);
 
     let now = Time::default();
     let mut effects = Effects::default();
     let mut node = joined(now, &mut effects);
+    node.membership.raise_old_version();
     assert_eq!(node.membership.hello().protocol_min, PROTOCOL_MIN);
     assert_eq!(node.membership.members().version(), 1);
     let name = "a".parse().expect("a name");
     let old = Hello { node: NodeId(1), name, protocol_min: 2, ..node.membership.hello() };
     node.step(now, Input::PeerUp(Box::new(old)), &mut effects);
+    assert!(node.membership.has_old_version(), "a link alone raises nothing");
+    node.pair().act(&mut effects, Membership::raise_old_version);
     node.flush(now, &mut effects);
     let mut saved = SavedMemberRecords::default();
     let outbox = effects.commit(&mut saved).expect("in memory");

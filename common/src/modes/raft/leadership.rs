@@ -449,9 +449,7 @@ impl LeaderStepContext<'_> {
         }
         match self.replica.raft().leader() {
             Some(leader) if leader == self.replica.config().node => self.on_join(leader, newcomer),
-            Some(leader)
-                if newcomer.is_observer && self.replica.leader_of_previous_release().is_none() =>
-            {
+            Some(leader) if newcomer.is_observer => {
                 self.send(leader, Message::JoinAsObserver(newcomer));
             }
             Some(leader) => self.send(leader, Message::Join(newcomer)),
@@ -592,7 +590,7 @@ impl LeaderStepContext<'_> {
     /// Appends a command to the Raft log, and updates the counters by which the leader admits or
     /// delays later writes. This node must be the leader.
     fn propose(&mut self, command: Bytes, requester: LeaderRequestOrigin) {
-        if let Some(sender) = OpenBatch::admit(self.replica.raft(), &command, requester) {
+        if let Some(sender) = OpenBatch::admit(&command, requester) {
             if !self.parts.batch.can_take(&command, sender) {
                 self.close_batch();
             }

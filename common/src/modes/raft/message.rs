@@ -75,7 +75,7 @@ pub enum Message {
     /// Asks the leader to enrol an agent under a name that another agent has. The old agent is
     /// replaced only if it has been away for the given milliseconds.
     ReplaceAgent(Box<AgentEnrolRequest>, u64),
-    /// A `Join` of a node that runs with `--observer`. Release 0.7.0 can't read it.
+    /// A `Join` of a node that runs with `--observer`.
     JoinAsObserver(Newcomer),
 }
 

@@ -2,7 +2,7 @@
 
 mod versions;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +25,6 @@ use distdb_store::kv::state::{Applied, State, WRITE_COST};
 
 use crate::cluster::hello::{Hello, PROTOCOL};
 use crate::cluster::limits::Limits;
-use crate::cluster::upgrade::Exposure;
 use crate::config::{Config, StorageLimits};
 use crate::consensus::log::Payload;
 use crate::consensus::{Machine, Raft, Standing};
@@ -61,10 +60,8 @@ pub(super) struct Replica {
     presence: AgentPresence,
     /// The newest cluster version that each connected peer supports.
     versions: BTreeMap<NodeId, u32>,
-    /// The connected peers that run release 0.7.0.
-    of_previous_release: BTreeSet<NodeId>,
-    /// What this node and its connected peers have reported for the raise to version 6.
-    exposures: BTreeMap<NodeId, Exposure>,
+    /// See [`super::RaftMode::set_raise_verdict`].
+    pub(super) raise_verdict: Option<Result<Vec<String>, Failure>>,
     pub(super) limits: Limits,
     /// The part of the quota that causal and broadcast mode use.
     pub(super) other_bytes: u64,
@@ -125,8 +122,7 @@ impl Replica {
             renewals: LeaseRenewalTimes::default(),
             presence: AgentPresence::default(),
             versions: BTreeMap::new(),
-            of_previous_release: BTreeSet::new(),
-            exposures: BTreeMap::new(),
+            raise_verdict: None,
             rules,
             jobs: BackgroundJobQueue::default(),
             applying: None,
@@ -304,15 +300,11 @@ impl Replica {
 
     pub(super) fn on_peer_up(&mut self, hello: &Hello) {
         self.versions.insert(hello.node, hello.newest());
-        self.of_previous_release.remove(&hello.node);
-        self.of_previous_release.extend(hello.protocol_newest.is_none().then_some(hello.node));
         self.presence.on_peer_up(self.clock.now, hello.node);
     }
 
     pub(super) fn on_peer_down(&mut self, peer: NodeId) {
         self.versions.remove(&peer);
-        self.exposures.remove(&peer);
-        self.of_previous_release.remove(&peer);
         self.presence.on_peer_down(self.clock.now, peer);
     }
 

@@ -1,7 +1,6 @@
 //! Gives the lines of a batch the checks and hints that need a query of the node.
 
 use crate::cli::command_table::Command;
-use crate::cmd::cluster::access;
 use crate::cmd::data::conflicts::ConflictsCommand;
 use crate::cmd::data::get::GetArgs;
 use crate::cmd::data::list::ListArgs;
@@ -10,10 +9,6 @@ use crate::connect::readable;
 use crate::operands;
 use crate::output::{CliOutputStreams, StderrMessageStyle};
 
-/// Only this many `access` lines per batch are checked for users who lose access. Each check
-/// queries the node and stalls the batch.
-const CHECKED_RULES_MAX: usize = 16;
-
 /// Queries the node about the lines of a batch.
 ///
 /// The queries use a separate connection, opened on first use. So they may not see the effects of
@@ -21,12 +16,11 @@ const CHECKED_RULES_MAX: usize = 16;
 pub(super) struct BatchPrefixChecker {
     pub(super) client: CliNodeClient,
     style: StderrMessageStyle,
-    rules_left: usize,
 }
 
 impl BatchPrefixChecker {
     pub(super) fn new(client: CliNodeClient, style: StderrMessageStyle) -> Self {
-        Self { client, style, rules_left: CHECKED_RULES_MAX }
+        Self { client, style }
     }
 
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others don't cover a prefix")]
@@ -40,10 +34,6 @@ impl BatchPrefixChecker {
             }
             Command::Diff(diff) => &diff.prefix,
             Command::Conflicts(ConflictsCommand::List { prefix }) => prefix,
-            Command::Access(command) if self.rules_left > 0 => {
-                self.rules_left -= 1;
-                return access::warn_of_effects(&mut self.client, command, &output());
-            }
             _ => return,
         };
         if let Ok(prefix) = operands::prefix(read.as_deref()) {

@@ -1,22 +1,15 @@
 //! `access`: manages the access rules.
 
-mod locked_out;
-
 use clap::Subcommand;
-use distdb_protocol::access::{AccessRule, Coverage, Right, STRICT_VERSION};
+use distdb_protocol::access::{AccessRule, Coverage, Right};
 use distdb_protocol::ops::access::{AccessRules, Allow, Disallow, Inquiry, Verdict};
-use distdb_protocol::ops::failure::Failure;
 use distdb_protocol::ops::request::Request;
-use distdb_protocol::ops::status::Status;
 
 use crate::cmd::changed_field::IfExistsFlag;
-use crate::cmd::prefix_checks;
 use crate::cmd::prepared_request::PreparedRequest;
-use crate::connect::client::CliNodeClient;
 use crate::error::CliError;
 use crate::error::exit::CliExitCode;
 use crate::flags::words;
-use crate::output::CliOutputStreams;
 use crate::output::answer::{CommandOutput, TextOutput};
 
 /// The subcommands of `access`.
@@ -33,8 +26,7 @@ pub(crate) enum AccessCommand {
         /// Only for this key or lock and the folder below it, or for a prefix that ends in a
         /// separator; default: all
         prefix: Option<String>,
-        /// At cluster version 5: confirm the first rule, which locks out all other users, or a
-        /// prefix that covers neighbouring keys
+        /// Has no effect; scripts for older clusters give it
         #[arg(long)]
         yes: bool,
     },
@@ -51,7 +43,7 @@ pub(crate) enum AccessCommand {
         rights: Option<Vec<RightName>>,
         /// Only from the rule with this prefix; default: from all
         prefix: Option<String>,
-        /// At cluster version 5: confirm removing the last rule, which lets everyone do everything
+        /// Has no effect; scripts for older clusters give it
         #[arg(long)]
         yes: bool,
         #[command(flatten)]
@@ -83,53 +75,6 @@ words! {
     }
 }
 
-pub(crate) fn run(
-    client: &mut CliNodeClient,
-    command: AccessCommand,
-    output: &mut CliOutputStreams,
-) -> Result<CliExitCode, CliError> {
-    warn_of_effects(client, &command, output);
-    access(command)?.run(client, output)
-}
-
-/// Whether the cluster is at a version at which a rule can lock nobody out, and covers no
-/// neighbour. If the node can't tell, the request that follows fails too.
-fn is_strict(client: &mut CliNodeClient) -> bool {
-    let status = locked_out::look_up::<Status>(client, Request::Status);
-    status.and_then(|status| status.raft).is_some_and(|raft| raft.cluster_version >= STRICT_VERSION)
-}
-
-/// At cluster version 5, warns about connected users who would lose access by a new rule. If
-/// `--yes` has confirmed a prefix that covers a neighbour, it also names that neighbour.
-pub(crate) fn warn_of_effects(
-    client: &mut CliNodeClient,
-    command: &AccessCommand,
-    output: &CliOutputStreams,
-) {
-    let AccessCommand::Allow { who, rights, prefix, yes } = command else { return };
-    if is_strict(client) {
-        return;
-    }
-    let rights = rights.iter().copied().map(Right::from).collect();
-    let prefix = prefix.clone().unwrap_or_default();
-    let rule = Allow { who: who.clone(), rights, prefix, yes: *yes };
-    if *yes && let Err(covered) = refuse_neighbour(client, &rule.prefix) {
-        output.note(&covered.message);
-    }
-    for warning in locked_out::warnings(client, &rule) {
-        output.note(&warning);
-    }
-}
-
-/// Fails if a rule for a prefix such as `app` would cover keys both inside and outside `app/`.
-fn refuse_neighbour(client: &mut CliNodeClient, prefix: &str) -> Result<(), CliError> {
-    let search = prefix_checks::search_neighbours(client, prefix.as_bytes(), None)?;
-    let Some(key) = search.neighbour().filter(|_| search.has_own_folder()) else { return Ok(()) };
-    let message = format!("the prefix {prefix:?} also covers {key}, outside its folder");
-    let hint = format!("write {prefix}/ for the folder alone, or add --yes for all these keys");
-    Err(Failure::bad_request(message).with_hint(hint).into())
-}
-
 pub(crate) fn access(access: AccessCommand) -> Result<PreparedRequest, CliError> {
     let all = |rights: Vec<RightName>| rights.into_iter().map(Right::from).collect();
     let request = match access {
@@ -138,13 +83,6 @@ pub(crate) fn access(access: AccessCommand) -> Result<PreparedRequest, CliError>
         AccessCommand::Allow { prefix: Some(prefix), .. } if prefix.is_empty() => {
             return Err(CliError::usage("the prefix is empty")
                 .with_hint("omit the prefix to cover all keys"));
-        }
-        AccessCommand::Allow { who, rights, prefix: Some(prefix), yes: false } => {
-            let rule = Allow { who, rights: all(rights), prefix: prefix.clone(), yes: false };
-            let prepared = printing_rules(Request::AccessAllow(rule));
-            return Ok(prepared.checking(move |client| {
-                if is_strict(client) { Ok(()) } else { refuse_neighbour(client, &prefix) }
-            }));
         }
         AccessCommand::Allow { who, rights, prefix, yes } => Request::AccessAllow(Allow {
             who,

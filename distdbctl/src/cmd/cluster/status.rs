@@ -193,7 +193,8 @@ fn has_no_issues(status: &Status) -> bool {
 
 /// Describes an unfinished upgrade, as a suffix for the verdict. Returns `None` if there is none.
 fn upgrade(status: &Status) -> Option<String> {
-    let raft = status.raft.as_ref()?;
+    // `upgrade finalize` is no remedy for a version that the node does not serve.
+    let raft = status.raft.as_ref().filter(|raft| raft.node_version <= raft.cluster_version + 1)?;
     let version = raft.cluster_version;
     let names = raft.held_back_by.iter();
     if raft.held_back_by.is_empty() {

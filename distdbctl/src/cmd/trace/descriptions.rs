@@ -12,6 +12,7 @@ pub(super) fn sentence(name: &str, line: &Value) -> Option<&'static str> {
         "Link" => "connected to {name}",
         "Unlink" => "lost the connection to {peer}: {reason}",
         "Member" => "learned that {name} is at {address}",
+        "RaiseHeld" => "did not raise the old cluster version: {reason}",
         "NameTaken" => "refused a second node named {name}",
         "ImplausibleWallClock" => "could not raise its revisions, because its wall clock is wrong",
         "DiskFull" if is("is_full") => "ran out of disk space",

@@ -132,9 +132,8 @@ impl Driver {
         Report { report }
     }
 
-    /// Lists the connected Unix users who are not privileged, with the names of their programs. The
-    /// list shows who would be locked out by the cluster's first access rule. Under systemd the
-    /// program names are empty, because the daemon can't read them.
+    /// Lists the connected Unix users who are not privileged, with the names of their programs.
+    /// Under systemd the program names are empty, because the daemon can't read them.
     fn connected_users(&self) -> Vec<Value> {
         let mut users = BTreeMap::new();
         for (user, peer) in self.clients.unprivileged_users() {

@@ -61,7 +61,8 @@ impl LeaderMaintenanceTimes {
         let now = replica.now();
         let first = replica.raft().leads_since()?;
         let is_settled = replica.raft().applied_index() >= first.max(self.proposed).0;
-        if !is_settled || replica.raft().is_transferring() {
+        // The limits of the history must not apply before the raise has checked them.
+        if !is_settled || replica.raft().is_transferring() || replica.has_old_version() {
             return None;
         }
         // Give a tick (an entry with only a timestamp) the lowest priority, because the other

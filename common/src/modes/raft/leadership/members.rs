@@ -128,7 +128,11 @@ fn change_member(
             MembershipChangePlan::Answer(Answered::Member(change_report))
         });
     }
-    replica.raft().check_change()?;
+    match replica.raft().check_change() {
+        // The raise of an old cluster version may be waiting for this member.
+        Err(NotNow::OldVersion) if matches!(change, Change::Remove(_)) => {}
+        checked => checked?,
+    }
     check_reserves(replica, now, &next)?;
     if !change_report.safe {
         return Err(Failure::new(
@@ -185,8 +189,6 @@ fn change_settings(
     let Some(next) = current.after(change) else {
         return Ok(MembershipChangePlan::Answer(settings(current, false)));
     };
-    let admins = replica.admins_at(next.version())?;
-    let next = next.with_admins(admins);
     check_reserves(replica, now, &next)?;
     let answer = settings(&next, true);
     Ok(MembershipChangePlan::Configure(next, answer))

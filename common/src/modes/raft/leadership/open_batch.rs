@@ -1,11 +1,9 @@
 //! Collects the plain puts of one round of the event loop, so that they share a log entry.
 
 use bytes::Bytes;
-use distdb_protocol::access::STRICT_VERSION;
 use distdb_protocol::identity::NodeId;
 use distdb_store::kv::batch;
 
-use crate::consensus::Raft;
 use crate::modes::raft::responder::LeaderRequestOrigin;
 
 /// The most bytes of the puts in a batch. It is what one message to a follower carries anyway.
@@ -40,9 +38,9 @@ pub(super) enum Sender {
 }
 
 impl OpenBatch {
-    /// Returns the sender of `proposal` if it may be part of a batch. Release 0.7.0 can't read one.
-    pub(super) fn admit(raft: &Raft, proposal: &[u8], by: LeaderRequestOrigin) -> Option<Sender> {
-        if raft.version() < STRICT_VERSION || proposal.len() > PUT_BYTES_MAX {
+    /// Returns the sender of `proposal` if it may be part of a batch.
+    pub(super) fn admit(proposal: &[u8], by: LeaderRequestOrigin) -> Option<Sender> {
+        if proposal.len() > PUT_BYTES_MAX {
             return None;
         }
         match (batch::origin_of_plain_put(proposal)?.tag, by) {

@@ -1,24 +1,15 @@
 //! Checks requests against the cluster version, and against the versions that the peers support.
 
 use bytes::Bytes;
-use distdb_protocol::access::STRICT_VERSION;
 use distdb_protocol::identity::NodeId;
-use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::failure::Failure;
 use distdb_protocol::ops::request::Request;
 use distdb_protocol::ops::version::VersionGatedFeature;
 use distdb_store::kv::command::Proposal;
 
 use super::Replica;
 use crate::cluster::hello::{PROTOCOL, PROTOCOL_MIN};
-use crate::cluster::upgrade::{Exposure, UpgradeReadiness, admins_to_keep};
-use crate::modes::raft::RaftMode;
-
-impl RaftMode {
-    /// Records which clients of `member`, which may be this node, version 6 could lock out.
-    pub(crate) fn on_exposure(&mut self, member: NodeId, exposure: Exposure) {
-        self.replica.exposures.insert(member, exposure);
-    }
-}
+use crate::cluster::upgrade::UpgradeReadiness;
 
 impl Replica {
     /// Checks that the cluster version supports a request. Whether it has all that a write needs is
@@ -64,30 +55,14 @@ impl Replica {
         )
     }
 
-    /// At the leader: checks that the raise to `version` locks nobody out, and returns the groups
-    /// that it must make administrators.
-    pub(in crate::modes::raft) fn admins_at(&self, version: u32) -> Result<Vec<String>, Failure> {
-        let members = self.raft.configuration();
-        if members.version() >= STRICT_VERSION || version < STRICT_VERSION {
-            return Ok(Vec::new());
-        }
-        let reported =
-            members.members().map(|(id, member)| Some((&member.name, self.exposures.get(&id)?)));
-        let reported = reported.collect::<Option<Vec<_>>>().ok_or_else(|| {
-            let message = "the leader has yet to hear who uses the sockets of some members";
-            Failure::new(ErrorCode::NotReady, message).retry_after_ms(100)
-        })?;
-        admins_to_keep(&reported, &self.state)
-    }
-
     /// The newest cluster version that a member supports; `None` if it is not connected.
     fn version_of(&self, member: NodeId) -> Option<u32> {
         let theirs = self.versions.get(&member).copied();
         if member == self.config.node { Some(PROTOCOL) } else { theirs }
     }
 
-    /// The leader, if it is connected and runs release 0.7.0.
+    /// The leader, if it is connected and runs release 0.8.0.
     pub(in crate::modes::raft) fn leader_of_previous_release(&self) -> Option<NodeId> {
-        self.raft.leader().filter(|leader| self.of_previous_release.contains(leader))
+        self.raft.leader().filter(|leader| self.version_of(*leader) == Some(PROTOCOL_MIN))
     }
 }

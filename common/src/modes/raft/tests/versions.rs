@@ -1,6 +1,6 @@
 //! A cluster whose version is too old to be served, before, while and after it is raised.
 
-use distdb_protocol::ops::failure::{Applied, ErrorCode};
+use distdb_protocol::ops::failure::{Applied, ErrorCode, Failure};
 
 use super::*;
 use crate::cluster::hello::{Hello, PROTOCOL_MIN};
@@ -12,6 +12,8 @@ fn a_new_leader_raises_each_old_version_with_a_majority() {
         let mut cluster = stored_at(version);
         cluster.time_out(1);
         cluster.settle_between(&[1, 2]);
+        judge(&mut cluster, 1, Ok(vec!["@ops".to_owned()]));
+        cluster.settle_between(&[1, 2]);
         assert_eq!((cluster.raft(1).version(), cluster.raft(3).leader()), (PROTOCOL_MIN, None));
 
         cluster.settle();
@@ -20,7 +22,28 @@ fn a_new_leader_raises_each_old_version_with_a_majority() {
         cluster.settle();
         assert!(matches!(cluster.answer(put), Some(Answer::Reply(_, Ok(_)))), "{version}");
         assert_eq!(cluster.raft(3).version(), PROTOCOL_MIN);
+        let rules = cluster.node(3).state().rules.rows().map(|rule| rule.who);
+        assert_eq!(Vec::from_iter(rules), ["@ops"]);
     }
+}
+
+#[test]
+fn a_leader_raises_nothing_that_its_node_finds_harmful_and_says_why() {
+    let mut cluster = stored_at(5);
+    cluster.time_out(1);
+    cluster.settle();
+    judge(&mut cluster, 1, Err(harm()));
+    cluster.beat(1);
+    assert_eq!(cluster.raft(1).configuration().version(), 5);
+    let reason = cluster.node(1).readiness().expect_err("it is held back");
+    assert!(reason.ends_with("raised to 6; harm; remedy"), "{reason}");
+}
+
+#[test]
+fn a_follower_requests_no_raise_that_its_node_finds_harmful() {
+    let mut cluster = following(true);
+    judge(&mut cluster, 2, Err(harm()));
+    assert_eq!(finalizations(&mut cluster), [0, 0]);
 }
 
 #[test]
@@ -56,6 +79,16 @@ fn a_leader_that_has_reconnected_with_this_release_is_not_asked() {
     assert_eq!(finalizations(&mut cluster), [0, 0]);
 }
 
+fn harm() -> Failure {
+    Failure::new(ErrorCode::ConditionFailed, "harm").with_hint("remedy")
+}
+
+/// Gives the member `node` the result of the checks for the raise.
+fn judge(cluster: &mut Cluster, node: u64, verdict: Result<Vec<String>, Failure>) {
+    cluster.nodes.get_mut(&node).expect("it runs").set_raise_verdict(verdict);
+    cluster.step(node, Input::Tick);
+}
+
 /// Three members whose logs begin at `version`.
 fn stored_at(version: u32) -> Cluster {
     let mut cluster = Cluster::of(3);
@@ -81,12 +114,14 @@ fn following(is_previous_release: bool) -> Cluster {
     let message = Message::Raft(Consensus::Append(append));
     cluster.step(2, Input::Message { from: NodeId(1), message });
     assert_eq!((cluster.raft(2).leader(), cluster.raft(2).version()), (Some(NodeId(1)), 2));
+    judge(&mut cluster, 2, Ok(Vec::new()));
     cluster
 }
 
 fn hello_of_leader(is_previous_release: bool) -> Hello {
     let hello = Hello::new(NodeId(1), name(1), "n1:7101".to_owned());
-    Hello { protocol_newest: hello.protocol_newest.filter(|_| !is_previous_release), ..hello }
+    let protocol_max = if is_previous_release { PROTOCOL_MIN } else { hello.protocol_max };
+    Hello { protocol_max, protocol_newest: Some(PROTOCOL_MIN), ..hello }
 }
 
 /// How many requests to finalize member 2 sends to the members 1 and 3 within a heartbeat interval.

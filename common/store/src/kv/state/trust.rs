@@ -129,12 +129,9 @@ impl State {
     }
 
     fn set_rules(&mut self, rules: Rules, is_confirmed: bool) -> Result<Outcome, Refused> {
-        // At cluster version 5, adding the first access rule locks out other local users. Removing
-        // the last rule makes them all administrators. So the operator must confirm both.
-        //
-        // The operator need not confirm a rule for an agent's role. The node that receives such a
-        // request sets the confirmation flag itself. The exemption can't be made here: log entries
-        // from earlier releases, which know no roles, would replay with different outcomes.
+        // Only entries from before cluster version 6 can be refused here. There, the first rule
+        // locked out other local users, and removing the last made them all administrators, so the
+        // operator had to confirm both. Old logs must replay with the same outcomes.
         let is_first = self.rules.is_empty() || !self.rules.has_local() && rules.has_local();
         let is_last = rules.is_empty() || self.rules.has_local() && !rules.has_local();
         let is_confirmed = is_confirmed || rules.is_strict;

@@ -255,7 +255,6 @@ pub(super) fn auth(line: &mut RewritableCommandLine) -> CliTranslationResult {
     if verb.is_some_and(|verb| verb == "enable") {
         line.command = "access allow".into();
         line.operands = vec!["root".into(), "admin".into()];
-        line.add("--yes", None);
     }
     Ok(())
 }

@@ -25,8 +25,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(super) fn prune(down_for: Duration, dry_run: bool, has_causal_keys: bool) -> PreparedRequest {
     let mut prune = Prune::new();
-    // A field with its default value is not sent, and the default of release 0.7.0 is 0.
-    prune.down_for_ms = millis(down_for) + u64::from(millis(down_for) == prune.down_for_ms);
+    prune.down_for_ms = millis(down_for);
     prune.dry_run = dry_run;
     PreparedRequest::new(Request::MemberPrune(prune), move |reply: Pruned| {
         let names: Vec<&str> = reply.members.iter().map(NodeName::as_str).collect();
