@@ -24,6 +24,7 @@ mod member_admission;
 mod multi_mode_lists;
 mod name_takeover;
 pub mod notices;
+mod omissions;
 mod probing;
 mod quota;
 mod raise_checks;
@@ -215,6 +216,7 @@ pub struct Node {
     /// not collected yet. Each comes with what must be on disk before its reply may be sent.
     delegated: Vec<(DurabilityRequirement, Delegated)>,
     open_reads: OpenReadAccessTracker,
+    omissions: omissions::OmissionTracker,
     etcd_watches: etcd_watches::EtcdWatches,
     name_rivals: name_takeover::NameRivals,
     notices: notices::Notices,
@@ -275,6 +277,7 @@ impl Protocol for Node {
             self.send_notices(effects);
             self.answer_waits(now, effects);
             self.filter_answers(effects);
+            self.report_omissions(effects);
         });
         if cfg!(debug_assertions) {
             self.watches.check_invariants();
@@ -318,6 +321,7 @@ impl Node {
                 self.waits.forget(request);
                 self.delegated.retain(|(_, reply)| reply.request != request);
                 self.open_reads.forget(request);
+                self.omissions.forget(request);
                 self.etcd_watches.forget(request);
                 self.syncing.held.abandon(request);
                 self.step_all(now, &input, effects);
@@ -410,6 +414,7 @@ impl Node {
             waits: ClientWaitConditions::default(),
             delegated: Vec::new(),
             open_reads: OpenReadAccessTracker::default(),
+            omissions: Default::default(),
             etcd_watches: Default::default(),
             name_rivals: Default::default(),
             notices: Default::default(),

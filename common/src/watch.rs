@@ -352,12 +352,23 @@ impl Watches {
         quiet
     }
 
+    /// Returns the revision that a progress line of the watch `request` may name, given `latest`,
+    /// the revision of the watch's main mode. Returns `None` if no revision is certain.
+    pub(crate) fn reached(&self, request: RequestId, latest: u64) -> Option<u64> {
+        let open = self.all.get(&request)?;
+        let has_backlog = self.unsent.values().any(|unsent| unsent.has_backlog(request));
+        if has_backlog && open.watch.modes[0] != Mode::Raft {
+            return None;
+        }
+        Some(open.next.map_or(latest, |next| next.revision.saturating_sub(1).min(latest)))
+    }
+
     /// Builds the progress line that tells a watch's client that all changes up to `revision` were
     /// sent.
     pub fn progress(&self, request: RequestId, revision: u64) -> Option<Answer> {
         let open = self.all.get(&request)?;
         let id = open.watch.id.clone();
-        Some(Answer::Watch(WatchLine::Progress { id, progress: revision }))
+        Some(Answer::Watch(WatchLine::Progress { id, progress: revision, omitted: None }))
     }
 
     /// Panics if the bookkeeping of the keys that slow watches have missed is inconsistent. Debug
@@ -391,7 +402,7 @@ impl Watch {
     fn line(&self, mode: Mode, events: Events, revision: u64, more: bool) -> Answer {
         let id = self.id.clone();
         let mode = Some(mode).filter(|mode| *mode != Mode::Raft);
-        Answer::Watch(WatchLine::Events { id, events, revision, more, mode })
+        Answer::Watch(WatchLine::Events { id, events, revision, more, mode, omitted: None })
     }
 }
 

@@ -5,6 +5,6 @@ pub(crate) mod change_watcher;
 pub(crate) mod client;
 pub(crate) mod interrupt;
 pub(crate) mod key_snapshot;
+pub(crate) mod omissions;
 pub(crate) mod outage;
 pub(crate) mod pipeline;
-pub(crate) mod readable;

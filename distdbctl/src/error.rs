@@ -9,6 +9,7 @@ use distdb_input::variables::Variables;
 use distdb_protocol::client::{Error, ErrorKind};
 use distdb_protocol::identity::NodeName;
 use distdb_protocol::ops::failure::{Applied, ErrorCode, Failure};
+use distdb_protocol::ops::reason::Reason;
 use serde::Serialize;
 
 use crate::error::exit::CliExitCode;
@@ -35,6 +36,8 @@ pub(crate) struct CliError {
     /// Whether a write was refused because its fencing token is not valid.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) fenced: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) reason: Option<Reason>,
     /// A one-line description for the user.
     pub(crate) message: String,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -118,6 +121,7 @@ impl CliError {
             revision: 0,
             floor: None,
             fenced: false,
+            reason: None,
             message,
             retry_after_ms: None,
             hint: None,
@@ -225,8 +229,18 @@ impl CliError {
 
 impl From<Failure> for CliError {
     fn from(failure: Failure) -> Self {
-        let Failure { code, applied, acks, context, floor, fenced, message, retry_after_ms, hint } =
-            failure;
+        let Failure {
+            code,
+            applied,
+            acks,
+            context,
+            floor,
+            fenced,
+            reason,
+            message,
+            retry_after_ms,
+            hint,
+        } = failure;
         let code = CliErrorCode::Node(code);
         let context = context.map(Into::into);
         Self {
@@ -237,6 +251,7 @@ impl From<Failure> for CliError {
             revision: 0,
             floor,
             fenced,
+            reason,
             message,
             retry_after_ms,
             hint,
@@ -277,6 +292,7 @@ impl From<CliError> for Error {
             revision,
             floor,
             fenced,
+            reason,
             message,
             retry_after_ms,
             hint,
@@ -289,8 +305,18 @@ impl From<CliError> for Error {
             }
         };
         let context = context.map(Into::into);
-        let details =
-            Failure { code, applied, acks, context, floor, fenced, message, retry_after_ms, hint };
+        let details = Failure {
+            code,
+            applied,
+            acks,
+            context,
+            floor,
+            fenced,
+            reason,
+            message,
+            retry_after_ms,
+            hint,
+        };
         Self::from_parts(kind, revision, details)
     }
 }

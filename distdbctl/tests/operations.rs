@@ -205,11 +205,13 @@ impl<'a> OperationsSourceReader<'a> {
         };
         if !word.is_empty() {
             word.to_owned()
+        } else if let Some(inner) = name.strip_prefix("Box<") {
+            self.kind(inner.trim_end_matches('>'))
         } else if let Some(inner) = between(name, "Vec<", ">").or(between(name, "[", "]")) {
             format!("list of {}", self.kind(inner))
         } else if let Some(body) = self.body(&format!("pub enum {name} {{"), "\n}") {
-            let words =
-                items(body).into_iter().map(|variant| format!("`{}`", snake_case(variant.line)));
+            let shown = items(body).into_iter().filter(|item| item.attribute != "#[doc(hidden)]");
+            let words = shown.map(|variant| format!("`{}`", snake_case(variant.line)));
             format!("one of {}", words.collect::<Vec<_>>().join(", "))
         } else {
             if !self.objects.iter().any(|known| known == name) {

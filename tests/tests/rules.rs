@@ -30,7 +30,8 @@ fn each_rule_holds_for_both_clients() -> Result<(), Error> {
         let words = Vec::from_iter(words.iter().map(String::as_str));
         let check = |form, run: &dyn Fn() -> bool| {
             let puts = table.keys.iter().map(|key| Op::put(key, "10"));
-            client.txn(puts.fold(Txn::new(), Txn::then)).expect("the keys are stored");
+            let stored = client.txn(puts.fold(Txn::new(), Txn::then));
+            assert!(stored.expect("the keys are stored").succeeded);
             let has_succeeded = run();
             let mut gone = table.keys.clone();
             gone.retain(|key| client.get(key).expect("it is read").is_none());

@@ -216,6 +216,8 @@ fn zones_and_absences_keep_their_bytes_of_version_3() {
     assert_message(ModeMessage::Answer { ask: 1, outcome }, "0102 01 08 01026e31 01");
     let outcome = Answered::LeaderZone(PreferredZone::from_fields(Some("a".into()), false));
     assert_message(ModeMessage::Answer { ask: 1, outcome }, "0102 01 09 010161 00");
+    let outcome = Answered::AlreadyVoter("m".into());
+    assert_message(ModeMessage::Answer { ask: 1, outcome }, "0102 01 0a 016d");
 }
 
 /// Nodes exchange these as JSON, before they have agreed on a version.

@@ -82,6 +82,10 @@ impl Client {
     ///
     /// Pages of keys are fetched as they are needed. If the entire range is in raft mode, all pages
     /// are read at the same revision.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the user may read only a part of the range, unless it is [`Range::partial`].
     pub fn list(&self, range: impl Into<Range>) -> Result<List<'_>, Error> {
         let mut list = List { client: self, pages: ListPager::new(range.into()) };
         list.fetch().map(|()| list)
@@ -90,14 +94,25 @@ impl Client {
     /// Starts watching keys for changes.
     ///
     /// The returned [`Watcher`] sees every change that is made after this method returns.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the user may read only a part of the keys, unless the watch is [`Watch::partial`].
+    /// A running watch fails in the same way when the user loses a part.
     pub fn watch(&self, watch: Watch) -> Result<Watcher, Error> {
+        let required = watch.required_keys();
         let (selection, request) = watch.into_request()?;
         let mut link = self.another();
-        let (begun, _) =
+        let (mut begun, _) =
             link.run(link.lasting_attempts(Call::new(request.clone()), link.deadline()))?;
+        let omitted = begun.header.omitted.take();
         let watches =
             Watches::begun(Clock::Monotonic.now(), request, &result(begun), link.policy());
-        Ok(Watcher { link, subscription: WatchSubscription::new(watches, selection) })
+        let mut subscription = WatchSubscription::new(watches, selection, required);
+        if let Some(omitted) = omitted {
+            subscription.on_omitted(*omitted)?;
+        }
+        Ok(Watcher { link, subscription })
     }
 
     /// Creates a lease with the time to live `ttl`.
@@ -180,6 +195,11 @@ impl List<'_> {
         self.pages.revision
     }
 
+    /// Returns the kinds of key that the list leaves out, or `None` if the daemon is of 0.8.0.
+    pub fn omitted(&self) -> Option<&crate::Omitted> {
+        self.pages.omitted.as_ref()
+    }
+
     fn fetch(&mut self) -> Result<(), Error> {
         while let Some(request) = self.pages.take_next_request() {
             let page = self.client.request(Call::new(request.clone()))?;
@@ -220,6 +240,12 @@ impl Watcher {
         self.subscription.is_current
     }
 
+    /// Returns the kinds of key that the watch left out when it last waited for changes. Returns
+    /// `None` for a watch of one key, or if the daemon is of 0.8.0.
+    pub fn omitted(&self) -> Option<crate::Omitted> {
+        self.subscription.omitted.clone()
+    }
+
     fn next_by(&mut self, deadline: Option<Instant>) -> Option<Result<Changes, Error>> {
         if self.subscription.has_failed {
             return None;
@@ -240,7 +266,7 @@ impl Watcher {
             let Some(event) = next_event(link, &mut subscription.watches, deadline)? else {
                 return Ok(None);
             };
-            if let Some(changes) = subscription.on_event(event) {
+            if let Some(changes) = subscription.on_event(event)? {
                 return Ok(Some(changes));
             }
         }

@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use distdb_protocol::client::follow::{Event, Follow};
+use distdb_protocol::client::follow::{self, Event};
 use distdb_protocol::client::watch::{PROGRESS, SILENCE_MAX};
 use distdb_protocol::client::{Error, Policy};
 use distdb_protocol::key::Key;
 use distdb_protocol::ops::failure::ErrorCode;
+use distdb_protocol::ops::omitted::Omitted;
 use distdb_protocol::ops::reply::Item;
 use distdb_protocol::time::Time;
 
@@ -29,10 +30,41 @@ pub struct Snapshot {
     pub entries: BTreeMap<String, Entry>,
     /// The entries have all changes up to this revision, and no later one.
     pub revision: u64,
+    /// The kinds of key that the entries lack, or `None` if the daemon is of 0.8.0.
+    pub omitted: Option<Omitted>,
 }
 
-pub(crate) fn machine(prefix: &str, policy: Policy) -> Result<Follow, Error> {
-    Ok(Follow::new(Clock::Monotonic.now(), to_prefix(prefix)?, policy).failing_at_start())
+/// The keys to follow, for [`Client::follow`](crate::Client::follow).
+///
+/// A string converts into all keys that have it as their prefix.
+#[derive(Debug, Clone)]
+#[must_use]
+pub struct Follow {
+    prefix: String,
+    accepts_part: bool,
+}
+
+impl Follow {
+    /// Selects all keys that begin with `prefix`.
+    pub fn prefix(prefix: &str) -> Self {
+        Self { prefix: prefix.to_owned(), accepts_part: false }
+    }
+
+    /// Follows the keys that the user may read, instead of failing if others are forbidden.
+    pub fn partial(self) -> Self {
+        Self { accepts_part: true, ..self }
+    }
+
+    pub(crate) fn into_machine(self, policy: Policy) -> Result<follow::Follow, Error> {
+        let machine = follow::Follow::new(Clock::Monotonic.now(), to_prefix(&self.prefix)?, policy);
+        Ok(machine.failing_at_start(self.accepts_part))
+    }
+}
+
+impl<S: AsRef<str>> From<S> for Follow {
+    fn from(prefix: S) -> Self {
+        Self::prefix(prefix.as_ref())
+    }
 }
 
 /// The copy that a follower's clones read, and that its thread or task updates.
@@ -40,6 +72,7 @@ pub(crate) fn machine(prefix: &str, policy: Policy) -> Result<Follow, Error> {
 pub(crate) struct FollowedKeys {
     pub(crate) items: BTreeMap<Key, Item>,
     pub(crate) revision: u64,
+    pub(crate) omitted: Option<Omitted>,
     /// Counts the changes of `items`, and of whether the copy is current.
     pub(crate) generation: u64,
     is_loaded: bool,
@@ -69,6 +102,7 @@ impl FollowedKeys {
                     };
                 }
             }
+            Event::Omitted(omitted) => self.omitted = Some(omitted),
             Event::Dropped(error) => {
                 has_changed |= !std::mem::take(&mut self.items).is_empty();
                 self.status = Some(Err(error));
@@ -122,10 +156,11 @@ macro_rules! read_methods {
             let keys = self.keys();
             let items: Vec<_> = keys.items.values().cloned().collect();
             let revision = keys.revision;
+            let omitted = keys.omitted.clone();
             drop(keys);
             let entries = items.into_iter().map(crate::Entry::of);
             let entries = entries.map(|entry| (entry.key.clone(), entry)).collect();
-            crate::Snapshot { entries, revision }
+            crate::Snapshot { entries, revision, omitted }
         }
 
         /// Returns the revision up to which the copy has all changes.

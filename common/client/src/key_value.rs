@@ -9,8 +9,10 @@ use distdb_protocol::key::{Key, KeyError, check_prefix};
 use distdb_protocol::ops::bytes::{Base64Bytes, TextBytes};
 use distdb_protocol::ops::failure::ErrorCode;
 use distdb_protocol::ops::keys::{self, Moment, Read};
+use distdb_protocol::ops::omitted::Omitted;
 use distdb_protocol::ops::reply;
 use distdb_protocol::ops::request::{Call, OnceId, Request};
+use distdb_protocol::ops::span::Span;
 use distdb_protocol::time::millis;
 use distdb_protocol::value::Value;
 
@@ -183,39 +185,53 @@ impl Written {
 /// A string converts into the range of all keys that have it as their prefix.
 #[derive(Debug, Clone)]
 #[must_use]
-pub struct Range(keys::Range);
+pub struct Range {
+    request: keys::Range,
+    accepts_part: bool,
+}
 
 impl Range {
     /// Creates the range of all keys that begin with `prefix`.
     pub fn prefix(prefix: &str) -> Self {
-        Self(keys::Range { prefix: prefix.to_owned(), ..keys::Range::new() })
+        let request = keys::Range { prefix: prefix.to_owned(), ..keys::Range::new() };
+        Self { request, accepts_part: false }
     }
 
     /// Creates the range of all keys from `start` up to, but not including, `end`.
     pub fn between(start: &str, end: &str) -> Self {
-        let start = Some(start.to_owned());
-        let end = Some(end.to_owned());
-        Self(keys::Range { start, end, ..keys::Range::new() })
+        let mut range = Self::prefix("");
+        range.request.start = Some(start.to_owned());
+        range.request.end = Some(end.to_owned());
+        range
     }
 
     /// Lists at most `limit` keys. A `limit` of 0 means no limit.
-    pub fn limit(self, limit: u64) -> Self {
-        Self(keys::Range { limit: Some(limit).filter(|limit| *limit > 0), ..self.0 })
+    pub fn limit(mut self, limit: u64) -> Self {
+        self.request.limit = Some(limit).filter(|limit| *limit > 0);
+        self
     }
 
     /// Lists only the keys and their metadata, without the values.
-    pub fn keys_only(self) -> Self {
-        Self(keys::Range { keys_only: true, ..self.0 })
+    pub fn keys_only(mut self) -> Self {
+        self.request.keys_only = true;
+        self
     }
 
     /// Lists the keys as they were at `revision`, including the changes of that revision.
-    pub fn at(self, revision: u64) -> Self {
-        Self(keys::Range { at: Some(Moment::Revision(revision)), ..self.0 })
+    pub fn at(mut self, revision: u64) -> Self {
+        self.request.at = Some(Moment::Revision(revision));
+        self
     }
 
     /// Reads the connected node's local copy, which works without a quorum but may be out of date.
-    pub fn stale(self) -> Self {
-        Self(keys::Range { read: Some(Read::Stale), ..self.0 })
+    pub fn stale(mut self) -> Self {
+        self.request.read = Some(Read::Stale);
+        self
+    }
+
+    /// Lists the keys that the user may read, instead of failing if others are forbidden.
+    pub fn partial(self) -> Self {
+        Self { accepts_part: true, ..self }
     }
 }
 
@@ -233,12 +249,21 @@ pub(crate) struct ListPager {
     /// The items of the current page that have not been returned yet.
     items: std::vec::IntoIter<reply::Item>,
     pub(crate) revision: u64,
+    /// The keys that the user must be allowed to read; `None` if the caller accepts a part.
+    required: Option<Span>,
+    pub(crate) omitted: Option<Omitted>,
 }
 
 impl ListPager {
-    pub(crate) fn new(range: Range) -> Self {
-        let revision = if let Some(Moment::Revision(at)) = range.0.at { at } else { 0 };
-        Self { next: Some(Request::List(range.0)), items: Vec::new().into_iter(), revision }
+    pub(crate) fn new(Range { request, accepts_part }: Range) -> Self {
+        let span = Span::bounded(&request.prefix, request.start.as_deref(), request.end.as_deref());
+        Self {
+            revision: if let Some(Moment::Revision(at)) = request.at { at } else { 0 },
+            next: Some(Request::List(request)),
+            items: Vec::new().into_iter(),
+            required: if accepts_part { None } else { Some(span) },
+            omitted: None,
+        }
     }
 
     /// Takes the request for the list's next page. Returns `None` while the current page still has
@@ -253,6 +278,12 @@ impl ListPager {
         mut request: Request,
         (reply, line): (reply::ReplyLine<reply::List>, Vec<u8>),
     ) -> Result<(), Error> {
+        if let Some(omitted) = &reply.header.omitted {
+            if let Some(span) = &self.required {
+                omitted.refuse_forbidden(span)?;
+            }
+            self.omitted.get_or_insert_default().add_page(omitted);
+        }
         if self.revision == 0 {
             self.revision = reply.header.term.and(reply.header.revision).unwrap_or(0);
         }

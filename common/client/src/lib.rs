@@ -66,6 +66,25 @@
 //! # }
 //! ```
 //!
+//! # Keys that are left out
+//!
+//! [`Client::list`], [`Client::watch`] and [`Client::follow`] fail with [`ErrorCode::Denied`] if the
+//! access rules let the user read only a part of the prefix or range. To accept that part, use
+//! [`Range::partial`], [`Watch::partial`] or [`Follow::partial`]. The result's [`Omitted`] also
+//! reports binary keys, which this library does not return, and keys outside raft mode.
+//!
+//! ```no_run
+//! # fn example(client: &distdb_client::Client) -> Result<(), distdb_client::Error> {
+//! let list = client.list(distdb_client::Range::prefix("app/").partial())?;
+//! if list.omitted().is_some_and(|omitted| omitted.forbidden) {
+//!     eprintln!("these are only the keys that you may read");
+//! }
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! A daemon of 0.8.0 does not say what it leaves out, so these methods then return the part.
+//!
 //! # When nodes fail
 //!
 //! - A request is retried until its timeout, through an election or a restart of the daemon, and at
@@ -118,10 +137,11 @@ pub use distdb_protocol::identity::LeaseId;
 pub use distdb_protocol::ops as protocol;
 pub use distdb_protocol::ops::compare::Relation;
 pub use distdb_protocol::ops::failure::{Applied, ErrorCode};
+pub use distdb_protocol::ops::omitted::Omitted;
 pub use distdb_protocol::ops::request::op;
 pub use distdb_protocol::ops::watching::EventKind;
 pub use election::Leader;
-pub use follow::Snapshot;
+pub use follow::{Follow, Snapshot};
 pub use key_value::{Entry, Put, Range, Written};
 pub use lease::Lock;
 pub use once::Once;

@@ -100,6 +100,10 @@ impl Client {
     ///
     /// Pages of keys are fetched as they are needed. If the entire range is in raft mode, all pages
     /// are read at the same revision.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the user may read only a part of the range, unless it is [`Range::partial`].
     pub async fn list(&self, range: impl Into<Range>) -> Result<List, Error> {
         let mut list =
             List { client: self.clone(), pages: ListPager::new(range.into()), in_flight: None };
@@ -109,25 +113,35 @@ impl Client {
     /// Starts watching keys for changes.
     ///
     /// The returned [`Watcher`] sees every change that is made after this method returns.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the user may read only a part of the keys, unless the watch is [`Watch::partial`].
+    /// A running watch fails in the same way when the user loses a part.
     pub async fn watch(&self, watch: Watch) -> Result<Watcher, Error> {
+        let required = watch.required_keys();
         let (selection, request) = watch.into_request()?;
-        let mut watches = Watches::new(Clock::Monotonic.now(), vec![request], self.policy);
+        let watches = Watches::new(Clock::Monotonic.now(), vec![request], self.policy);
+        let mut subscription = WatchSubscription::new(watches, selection, required);
         let mut link = self.link();
         let deadline = Deadline::after(self.policy.timeout);
         let mut last =
             invalid(ErrorCode::Timeout, "the node did not confirm the start of the watch");
-        while !watches.is_running() {
-            let event = link.next(&mut watches, Clock::Monotonic);
+        while !subscription.watches.is_running() {
+            let event = link.next(&mut subscription.watches, Clock::Monotonic);
             match ::tokio::time::timeout_at(deadline.ours().into(), event).await {
                 Ok(event) => {
-                    if let watch::Event::Interrupted(error) = event? {
+                    let event = event?;
+                    if let watch::Event::Interrupted(error) = event {
                         last = error;
+                    } else if let watch::Event::Omitted(_, omitted) = event {
+                        subscription.on_omitted(omitted)?;
                     }
                 }
                 Err(_) => return Err(last),
             }
         }
-        Ok(Watcher::new(self, link, WatchSubscription::new(watches, selection)))
+        Ok(Watcher::new(self, link, subscription))
     }
 
     /// Creates a lease with the time to live `ttl`.
@@ -200,6 +214,11 @@ impl List {
     /// Returns the revision at which the keys are read, or 0 if the cluster has no raft mode.
     pub fn revision(&self) -> u64 {
         self.pages.revision
+    }
+
+    /// Returns the kinds of key that the list leaves out, or `None` if the daemon is of 0.8.0.
+    pub fn omitted(&self) -> Option<&crate::Omitted> {
+        self.pages.omitted.as_ref()
     }
 
     /// Returns the next entry, or `None` after the last entry or after an error.

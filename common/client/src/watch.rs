@@ -6,6 +6,7 @@ use distdb_protocol::client::watch::{self, PROGRESS, Watches};
 use distdb_protocol::ops::admin;
 use distdb_protocol::ops::failure::ErrorCode;
 use distdb_protocol::ops::keys::Selection;
+use distdb_protocol::ops::omitted::Omitted;
 use distdb_protocol::ops::range_watch::WatchRange;
 use distdb_protocol::ops::request::Request;
 use distdb_protocol::ops::span::Span;
@@ -24,7 +25,12 @@ use crate::key_value::{to_key, to_prefix, value_bytes};
 /// their current values.
 #[derive(Debug, Clone)]
 #[must_use]
-pub struct Watch(Result<admin::Watch, Error>, Option<Span>);
+pub struct Watch {
+    request: Result<admin::Watch, Error>,
+    /// The keys, if they are a range rather than a key or a prefix.
+    span: Option<Span>,
+    accepts_part: bool,
+}
 
 impl Watch {
     /// Describes a watch of one key. A `key` that ends in a slash stands for all keys below it, as
@@ -33,12 +39,12 @@ impl Watch {
         if is_folder(key) {
             return Self::prefix(key);
         }
-        Self(to_key(key).map(Selection::Key).map(admin::Watch::new), None)
+        Self::of(to_key(key).map(Selection::Key))
     }
 
     /// Describes a watch of all keys that begin with `prefix`.
     pub fn prefix(prefix: &str) -> Self {
-        Self(to_prefix(prefix).map(Selection::Prefix).map(admin::Watch::new), None)
+        Self::of(to_prefix(prefix).map(Selection::Prefix))
     }
 
     /// Describes a watch of the keys in raft mode from `start` up to, but not including, `end`.
@@ -50,7 +56,12 @@ impl Watch {
     /// keys that are not text appear in escaped form.
     #[doc(hidden)]
     pub fn span(span: Span) -> Self {
-        Self(Ok(admin::Watch::new(span.cover())), Some(span))
+        let cover = Self::of(Ok(span.cover()));
+        Self { span: Some(span), ..cover }
+    }
+
+    fn of(selection: Result<Selection, Error>) -> Self {
+        Self { request: selection.map(admin::Watch::new), span: None, accepts_part: false }
     }
 
     /// Starts the watch at `revision`, instead of at the next change.
@@ -58,17 +69,30 @@ impl Watch {
     /// For keys in causal or broadcast mode, which keep no history, the watch then starts with
     /// their current values.
     pub fn from(self, revision: u64) -> Self {
-        Self(self.0.map(|watch| admin::Watch { from: Some(revision), ..watch }), self.1)
+        let request = self.request.map(|watch| admin::Watch { from: Some(revision), ..watch });
+        Self { request, ..self }
     }
 
     /// Requests the value that each change replaced, in [`Event::previous`].
     pub fn previous(self) -> Self {
-        Self(self.0.map(|watch| admin::Watch { previous: true, ..watch }), self.1)
+        let request = self.request.map(|watch| admin::Watch { previous: true, ..watch });
+        Self { request, ..self }
+    }
+
+    /// Watches the keys that the user may read, instead of failing if others are forbidden.
+    pub fn partial(self) -> Self {
+        Self { accepts_part: true, ..self }
+    }
+
+    /// Returns the keys that the user must be allowed to read; `None` if a part is accepted.
+    pub(crate) fn required_keys(&self) -> Option<Span> {
+        let watch = self.request.as_ref().ok().filter(|_| !self.accepts_part)?;
+        Some(self.span.clone().unwrap_or_else(|| watch.selection.clone().into()))
     }
 
     pub(crate) fn into_request(self) -> Result<(Selection, Request), Error> {
-        let watch = admin::Watch { progress: Some(PROGRESS), ..self.0? };
-        let Some(mut range) = self.1.map(WatchRange::new) else {
+        let watch = admin::Watch { progress: Some(PROGRESS), ..self.request? };
+        let Some(mut range) = self.span.map(WatchRange::new) else {
             return Ok((watch.selection.clone(), Request::Watch(watch)));
         };
         range.from = watch.from;
@@ -153,6 +177,9 @@ impl Event {
 pub(crate) struct WatchSubscription {
     pub(crate) watches: Watches,
     selection: Selection,
+    /// The keys that the user must be allowed to read; `None` if the caller accepts a part.
+    required: Option<Span>,
+    pub(crate) omitted: Option<Omitted>,
     /// A read request that must be sent before the watch continues. It is set when the watch finds
     /// its node behind a revision that it has already seen.
     ///
@@ -164,25 +191,43 @@ pub(crate) struct WatchSubscription {
 }
 
 impl WatchSubscription {
-    pub(crate) fn new(watches: Watches, selection: Selection) -> Self {
-        Self { watches, selection, check: None, is_current: true, has_failed: false }
+    pub(crate) fn new(watches: Watches, selection: Selection, required: Option<Span>) -> Self {
+        Self {
+            watches,
+            selection,
+            required,
+            omitted: None,
+            check: None,
+            is_current: true,
+            has_failed: false,
+        }
+    }
+
+    /// Records what the watch leaves out. Fails if that includes keys that the caller requires.
+    pub(crate) fn on_omitted(&mut self, omitted: Omitted) -> Result<(), Error> {
+        if let Some(span) = &self.required {
+            omitted.refuse_forbidden(span)?;
+        }
+        self.omitted = Some(omitted);
+        Ok(())
     }
 
     /// Updates the subscription's state for `event`. Returns `Some` only if the event carries key
     /// changes to deliver to the user.
-    pub(crate) fn on_event(&mut self, event: watch::Event) -> Option<Changes> {
+    pub(crate) fn on_event(&mut self, event: watch::Event) -> Result<Option<Changes>, Error> {
         use watch::Event::{Begun, Behind, Interrupted, Progress, Responding, Silent};
         match event {
             watch::Event::Changes(_, changes) if !changes.events.is_empty() => {
                 let events = changes.events.into_iter().map(Event::of).collect();
-                return Some(Changes { events, revision: changes.revision });
+                return Ok(Some(Changes { events, revision: changes.revision }));
             }
+            watch::Event::Omitted(_, omitted) => self.on_omitted(omitted)?,
             Behind(_, seen) => self.check = Some(watch::has_reached(&self.selection, seen)),
             Interrupted(_) | Silent => self.is_current = false,
             Progress(..) | Responding => self.is_current = true,
             Begun(..) | watch::Event::Changes(..) => {}
         }
-        None
+        Ok(None)
     }
 
     /// Decides whether a watch can continue on a node that lacks a revision which the watch has

@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
 use crate::identity::{NAME_BYTES_MAX, NodeName};
+use crate::ops::span::Span;
 use crate::sizes::{CONTENTS_BYTES_MAX, KEY_BYTES_MAX};
 
 /// The cluster version from which the rules always apply, a new rule can name a folder, and a
@@ -122,6 +123,12 @@ pub struct User {
 }
 
 impl User {
+    /// Returns the name by which a new access rule should refer to this user.
+    #[doc(hidden)]
+    pub fn name(&self) -> &str {
+        self.names.first().map_or(self.actor.user(), String::as_str)
+    }
+
     /// Returns whether the client is identified by a role (`role:NAME`) instead of a Unix user.
     /// That is so if it connects through an agent, a daemon that relays requests to the cluster.
     #[doc(hidden)]
@@ -370,6 +377,19 @@ impl Visible {
     pub fn reaches(&self, key: &str) -> bool {
         self.shows(key)
             || self.0.iter().any(|all| all.iter().any(|(_, prefix)| key < prefix.as_str()))
+    }
+
+    /// Returns the parts of the range `span` that the user may read, in order and without overlap.
+    /// Some may be empty. The key that names a folder is left out.
+    #[doc(hidden)]
+    pub fn parts_of(&self, span: &Span) -> Vec<Span> {
+        let (Some(all), Ok((start, end))) = (&self.0, span.bounds()) else {
+            return vec![span.clone()];
+        };
+        let mut prefixes = Vec::from_iter(all.iter().map(|(_, prefix)| prefix.as_bytes()));
+        prefixes.sort_unstable();
+        prefixes.dedup_by(|longer, kept| longer.starts_with(kept));
+        prefixes.into_iter().map(|prefix| Span::bytes(prefix, Some(start), end)).collect()
     }
 
     /// Returns whether the user may read `key`.

@@ -5,6 +5,7 @@ use distdb_protocol::modes::{Mode, Rule};
 use distdb_protocol::ops::admin::Cancel;
 use distdb_protocol::ops::failure::{ErrorCode, Failure};
 use distdb_protocol::ops::keys::{Element, Range, Resolve, Selection};
+use distdb_protocol::ops::reason::Reason;
 use distdb_protocol::ops::reply::Reply;
 use distdb_protocol::ops::request::{Call, Request, unknown};
 use distdb_protocol::ops::served::NodeLocalRequest;
@@ -25,6 +26,7 @@ impl Node {
         mut call: Box<Call>,
         effects: &mut Effects<Self>,
     ) {
+        self.omissions.track(id, &call);
         let permitted = self.permit(&mut call);
         let permitted = permitted.and_then(|()| self.check_finalize(&call.request));
         if let Err(failure) = permitted.and_then(|()| self.check_removal(now, &call.request)) {
@@ -199,7 +201,7 @@ impl Node {
         }
         self.check_joined()?;
         let message = "this cluster was created in broadcast mode, so it has no log and no leader";
-        Err(Failure::new(ErrorCode::ModeMismatch, message).with_hint(
+        Err(Failure::new(ErrorCode::ModeMismatch, message).because(Reason::BroadcastCluster).with_hint(
             "create a cluster with --mode raft (the default), and set broadcast mode per prefix",
         ))
     }

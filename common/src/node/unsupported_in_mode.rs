@@ -7,6 +7,7 @@ use distdb_protocol::modes::Mode;
 use distdb_protocol::ops::acks::Acks;
 use distdb_protocol::ops::failure::{ErrorCode, Failure};
 use distdb_protocol::ops::keys::{Read, Selection};
+use distdb_protocol::ops::reason::Reason;
 use distdb_protocol::ops::request::Request;
 use distdb_protocol::ops::span::Span;
 use distdb_protocol::ops::view::{Action, KeyAccess, Keys};
@@ -82,8 +83,11 @@ impl Node {
     /// `hint` should suggest a `distdbctl mode` command. If the cluster was created in broadcast
     /// mode, those commands don't work, so `hint` is replaced by `ONLY_BROADCAST_HINT`.
     fn mode_mismatch(&self, message: impl Into<String>, hint: &str) -> Failure {
-        let hint = if self.raft_mode.is_some() { hint } else { ONLY_BROADCAST_HINT };
-        Failure::new(ErrorCode::ModeMismatch, message).with_hint(hint)
+        let failure = Failure::new(ErrorCode::ModeMismatch, message);
+        if self.raft_mode.is_some() {
+            return failure.with_hint(hint);
+        }
+        failure.with_hint(ONLY_BROADCAST_HINT).because(Reason::BroadcastCluster)
     }
 
     fn majority(&self) -> usize {

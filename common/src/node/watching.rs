@@ -159,6 +159,14 @@ impl Node {
         }
     }
 
+    /// Builds a progress line for the watch `request` before it is due. Returns `None` if the watch
+    /// has not asked for progress lines.
+    pub(super) fn progress_line_now(&self, request: RequestId) -> Option<Answer> {
+        let watch = self.watches.get(request).filter(|watch| watch.progress.is_some())?;
+        let reached = self.watches.reached(request, self.revision_of(watch.modes[0]))?;
+        self.watches.progress(request, reached)
+    }
+
     /// Returns the client connections that have a watch with a backlog of changes to send. Omits a
     /// connection while earlier answers to it are held back for a disk sync.
     pub fn catching_up(&self) -> impl Iterator<Item = u64> + use<> {

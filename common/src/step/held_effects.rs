@@ -409,6 +409,6 @@ mod tests {
     }
 
     fn line() -> Answer {
-        Answer::Watch(WatchLine::Progress { id: None, progress: 0 })
+        Answer::Watch(WatchLine::Progress { id: None, progress: 0, omitted: None })
     }
 }

@@ -1,14 +1,12 @@
 //! `batch`: runs one command or request per line, over one connection.
 
 mod line;
-mod prefix_checker;
 mod script;
 mod words;
 
 use distdb_protocol::ops::failure::Applied;
 use serde::de::IgnoredAny;
 
-use crate::cli::batch::prefix_checker::BatchPrefixChecker;
 use crate::cli::batch::script::BatchScript;
 use crate::cli::command_table::BatchArgs;
 use crate::cmd::undo_warning::{self, BulkDeletion};
@@ -30,8 +28,7 @@ pub(crate) fn batch(
     let mut largest_deletion = None;
     let input = pipeline::open(batch.file.as_deref())?;
     let mut client = CliNodeClient::new(globals)?;
-    let checker = BatchPrefixChecker::new(client.another(), output.style());
-    let script = BatchScript::new(input, checker);
+    let script = BatchScript::new(input, client.another());
     let ended = pipeline::run(globals, script, output, |outcome, output| {
         let exit = match outcome {
             PipelineLineOutcome::Answered(format, reply) => {

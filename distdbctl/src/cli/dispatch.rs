@@ -1,6 +1,7 @@
 //! Calls the code of the command that was parsed.
 
 use distdb_protocol::ops::failure::ErrorCode;
+use distdb_protocol::ops::reason::Reason;
 
 use crate::cli::args::CliArgs;
 use crate::cli::command_table::Command;
@@ -131,7 +132,7 @@ fn advise_raft_mode(error: CliError) -> CliError {
     let error = CliError { message, ..error };
     // Don't advise `distdbctl mode set` if the cluster was created in broadcast mode, because such
     // a cluster refuses every `mode` command. Keep the node's own hint instead.
-    if error.hint.as_deref().is_some_and(|hint| hint.contains("created in broadcast mode")) {
+    if error.reason == Some(Reason::BroadcastCluster) {
         return error;
     }
     error.with_hint("run distdbctl mode set queue/ raft, if the cluster has raft mode")

@@ -11,6 +11,7 @@ use clap::Args as ClapArgs;
 use distdb_protocol::ops::access::AccessRules;
 use distdb_protocol::ops::cluster::Transferred;
 use distdb_protocol::ops::failure::ErrorCode;
+use distdb_protocol::ops::reason::Reason;
 use distdb_protocol::ops::reply::{Compacted, Revoked};
 use distdb_protocol::ops::request::Request;
 use distdb_protocol::ops::status::Status;
@@ -50,8 +51,7 @@ pub(crate) fn excuse(
 ) -> Result<Box<dyn PrintableAnswer>, CliError> {
     let is_absent =
         matches!(error.code, CliErrorCode::Node(ErrorCode::NotFound | ErrorCode::LeaseLost));
-    // The error "already a voter" has no code of its own, so match its message.
-    let is_voter = error.message.ends_with(" is already a voter");
+    let is_voter = error.reason == Some(Reason::AlreadyVoter);
     if !(is_absent || is_voter) || error.may_be_applied() {
         return Err(error);
     }

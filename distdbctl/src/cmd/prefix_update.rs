@@ -14,6 +14,7 @@ use distdb_protocol::ops::compare::{Relation, Target};
 use distdb_protocol::ops::failure::{Applied, ErrorCode, Failure};
 use distdb_protocol::ops::fenced::{FencedTransaction, KeyCount};
 use distdb_protocol::ops::keys::{Diff, Get, Moment, Range};
+use distdb_protocol::ops::omitted::Omitted;
 use distdb_protocol::ops::reply::{self, Difference, Item, List};
 use distdb_protocol::ops::request::{Call, Request};
 use distdb_protocol::ops::scan::{DeleteRange, Page, Scan};
@@ -68,6 +69,8 @@ pub(crate) struct PrefixSnapshot {
     modes: ModeTable,
     /// Whether the snapshot covers binary keys too.
     pub(crate) has_binary: bool,
+    /// What the node has left out when it read the keys.
+    pub(crate) omitted: Option<Omitted>,
     /// A key with a `mod_revision` above this was written after the snapshot, which is how
     /// concurrent puts are detected.
     revision: u64,
@@ -84,8 +87,8 @@ impl PrefixSnapshot {
     ) -> Result<Self, CliError> {
         let modes = raft_modes(client, prefix)?;
         let at = at.map_or_else(|| latest(client, prefix).map(Moment::Revision), Ok)?;
-        let items = items_at(client, prefix, at, &modes)?;
-        Self::of(prefix, modes, items)
+        let (items, omitted) = list_at(client, prefix, at, &modes)?;
+        Ok(Self { omitted, ..Self::of(prefix, modes, items)? })
     }
 
     fn of(prefix: &str, modes: ModeTable, items: Vec<Item>) -> Result<Self, CliError> {
@@ -93,7 +96,16 @@ impl PrefixSnapshot {
         let settings = items.iter().map(|item| Ok((item.key.clone(), ValueWithLease::of(item)?)));
         let settings = settings.collect::<Result<_, CliError>>()?;
         let (prefix, span) = (prefix.to_owned(), Span::prefix(prefix));
-        Ok(Self { prefix, span, modes, has_binary: false, revision, settings, unchanged: 0 })
+        Ok(Self {
+            prefix,
+            span,
+            modes,
+            has_binary: false,
+            omitted: None,
+            revision,
+            settings,
+            unchanged: 0,
+        })
     }
 
     /// Reads the keys that were written or deleted since `at`, as they were then and as they are
@@ -137,7 +149,14 @@ impl PrefixSnapshot {
         let unchanged = (now.text + now.binary).saturating_sub(written.len() as u64);
         let written = Self::of(prefix, modes.clone(), written)?;
         let span = span.clone();
-        let written = Self { span, revision: now.revision, unchanged, has_binary, ..written };
+        let written = Self {
+            span,
+            revision: now.revision,
+            unchanged,
+            has_binary,
+            omitted: now.omitted,
+            ..written
+        };
         Ok((Self::of(prefix, modes, old)?, written))
     }
 
@@ -257,6 +276,7 @@ struct KeyCounts {
     revision: u64,
     text: u64,
     binary: u64,
+    omitted: Option<Omitted>,
 }
 
 fn count_at(
@@ -266,9 +286,11 @@ fn count_at(
 ) -> Result<KeyCounts, CliError> {
     let mut scan = binary_keys::scan(span.clone(), at);
     scan.count_only = true;
-    let page: Page = client.call(&Request::Scan(scan))?;
+    let reply = decode::reply(&client.call_raw(&Request::Scan(scan), None)?)?;
+    let page: Page = reply.result.expect("a success has a result");
+    let omitted = reply.header.omitted.map(|omitted| *omitted);
     let (revision, text) = page.revision.zip(page.count).ok_or_else(decode::contradictory)?;
-    Ok(KeyCounts { revision, text, binary: page.omitted.unwrap_or(0) })
+    Ok(KeyCounts { revision, text, binary: page.omitted.unwrap_or(0), omitted })
 }
 
 fn count_binary(items: &[Item]) -> u64 {
@@ -299,11 +321,12 @@ fn deleted_binary_items(
     now: Moment,
 ) -> Result<Vec<Item>, CliError> {
     let mut deleted = BTreeMap::new();
-    binary_keys::pages(client, prefix, Some(then), |items| {
+    let span = Span::prefix(prefix);
+    binary_keys::pages(client, &span, Some(then), |items| {
         deleted.extend(items.into_iter().map(|item| (item.key.clone(), item)));
         Ok(())
     })?;
-    binary_keys::pages(client, prefix, Some(now), |items| {
+    binary_keys::pages(client, &span, Some(now), |items| {
         for item in items {
             deleted.remove(&item.key);
         }
@@ -354,15 +377,29 @@ pub(crate) fn items_at(
     at: Moment,
     modes: &ModeTable,
 ) -> Result<Vec<Item>, CliError> {
+    list_at(client, prefix, at, modes).map(|(items, _)| items)
+}
+
+/// Like [`items_at`], and returns what the node has left out.
+fn list_at(
+    client: &mut CliNodeClient,
+    prefix: &str,
+    at: Moment,
+    modes: &ModeTable,
+) -> Result<(Vec<Item>, Option<Omitted>), CliError> {
     let range = Range { prefix: prefix.to_owned(), at: Some(at), ..Range::new() };
     let mut items = Vec::new();
-    client.pages(Request::List(range), |_, page: List| {
+    let mut omitted: Option<Omitted> = None;
+    client.pages(Request::List(range), |header, page: List| {
+        if let Some(of_page) = &header.omitted {
+            omitted.get_or_insert_default().add_page(of_page);
+        }
         items.extend(
             page.items.into_iter().filter(|item| modes.mode_of(item.key.as_str()) == Mode::Raft),
         );
         Ok(())
     })?;
-    Ok(items)
+    Ok((items, omitted))
 }
 
 /// Returns the keys whose values differ between two states. Leases are not compared.

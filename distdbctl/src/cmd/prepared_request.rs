@@ -4,12 +4,14 @@
 use std::sync::Arc;
 
 use distdb_protocol::ops::failure::Applied;
+use distdb_protocol::ops::omitted::Omitted;
 use distdb_protocol::ops::request::{OnceId, Request};
 use serde::de::DeserializeOwned;
 
 use crate::cmd::changed_field::{self, AnswerWithChanged, IfExistsFlag};
 use crate::cmd::undo_warning::{self, BulkDeletion};
 use crate::connect::client::{CliNodeClient, decode};
+use crate::connect::omissions;
 use crate::error::CliError;
 use crate::error::exit::CliExitCode;
 use crate::operands::flags::IdempotencyFlag;
@@ -115,20 +117,35 @@ impl PreparedRequest {
 
     /// Sends the request and prints the answer. Each page is printed before the next is fetched.
     pub(crate) fn run(
-        mut self,
+        self,
         client: &mut CliNodeClient,
         output: &mut CliOutputStreams,
     ) -> Result<CliExitCode, CliError> {
+        self.run_listing(client, output).map(|(exit, _)| exit)
+    }
+
+    /// Like [`Self::run`], and returns what the node has left out of a list of keys.
+    pub(crate) fn run_listing(
+        mut self,
+        client: &mut CliNodeClient,
+        output: &mut CliOutputStreams,
+    ) -> Result<(CliExitCode, Option<Omitted>), CliError> {
         self.check(client)?;
+        let mut omitted = None;
         let mut exit = CliExitCode::DONE;
         let judge = output.is_json().then(|| changed_field::judge(client, &self.request)).flatten();
         loop {
             let line = match self.send(client) {
                 Err(error) if self.if_exists => {
-                    return output.answer(&*changed_field::excuse(&self.request, error)?);
+                    let excuse = changed_field::excuse(&self.request, error)?;
+                    return Ok((output.answer(&*excuse)?, None));
                 }
                 line => line?,
             };
+            // The first page speaks for the whole range.
+            if omitted.is_none() && self.request.lists() {
+                omitted = omissions::reported_in(&line);
+            }
             undo_warning::if_beyond_history(client, BulkDeletion::of(&line), output);
             let mut answer = (self.view)(&line)?;
             if let Some(changed) = judge.as_ref().and_then(|judge| judge(&line)) {
@@ -138,7 +155,7 @@ impl PreparedRequest {
             let answered = output.answer(&*answer)?;
             exit = if exit == CliExitCode::DONE { answered } else { exit };
             if !decode::next_page(&mut self.request, &line)? {
-                return Ok(exit);
+                return Ok((exit, omitted));
             }
         }
     }

@@ -1,25 +1,22 @@
-//! Support for binary keys: the flag `--binary`, and the note that commands print when they omit
-//! such keys.
+//! Support for binary keys: the flag `--binary`, and the scan that reads such keys.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 
 use clap::Args as ClapArgs;
-use distdb_protocol::client::driver::run_blocking;
-use distdb_protocol::client::prefix::has_binary_key;
 use distdb_protocol::key::Key;
 use distdb_protocol::ops::failure::Failure;
 use distdb_protocol::ops::keys::{Moment, Read};
 use distdb_protocol::ops::reply::Item;
-use distdb_protocol::ops::request::{Call, Request};
+use distdb_protocol::ops::request::Request;
 use distdb_protocol::ops::scan::{Page, Scan};
 use distdb_protocol::ops::span::Span;
 
-use crate::connect::client::{CliNodeClient, decode};
+use crate::connect::client::CliNodeClient;
+use crate::connect::omissions;
 use crate::error::CliError;
 use crate::flags::arguments;
 use crate::formats::dollar_quote;
-use crate::output::CliOutputStreams;
 
 // The flag `--binary`, which decides how a command parses its keys and range bounds.
 #[derive(Debug, Clone, Copy, Default, ClapArgs)]
@@ -83,72 +80,19 @@ pub(crate) fn scan(span: Span, at: Option<Moment>) -> Scan {
     scan
 }
 
-/// Builds a request whose reply says how many binary (non-text) keys are in the range `span`. That
-/// number is in the reply's field `omitted`.
-///
-/// Callers have just read the range's text keys from the same node, so a stale read is recent
-/// enough.
-fn count_request(span: Span, at: Option<Moment>) -> Request {
-    let mut scan = scan(span, at);
-    scan.count_only = true;
-    scan.read = Some(Read::Stale);
-    Request::Scan(scan)
-}
-
-/// Whether any binary (non-text) key has `prefix`. Also returns `false` if the node does not
-/// support the request in the prefix's replication mode.
-pub(crate) fn has_any(
-    client: &mut CliNodeClient,
-    prefix: &str,
-    at: Option<Moment>,
-) -> Result<bool, CliError> {
-    Ok(run_blocking(has_binary_key(client, scan(Span::prefix(prefix), at)))?)
-}
-
-/// Fails if a binary key has `prefix`, because no environment variable could be named after it.
-pub(crate) fn refuse_as_variables(
-    client: &mut CliNodeClient,
-    prefix: &str,
-) -> Result<(), CliError> {
-    if !has_any(client, prefix, None)? {
-        return Ok(());
-    }
-    let message = format!("a binary key has the prefix {prefix:?}, and can't be a variable");
-    Err(Failure::bad_request(message).with_hint("find it with list --binary, and move it").into())
-}
-
-/// Reads only the binary keys of a prefix, page by page.
+/// Reads only the binary keys of a range, page by page. Fails if some may be forbidden.
 pub(crate) fn pages(
     client: &mut CliNodeClient,
-    prefix: &str,
+    span: &Span,
     at: Option<Moment>,
     mut take: impl FnMut(Vec<Item>) -> Result<(), CliError>,
 ) -> Result<(), CliError> {
-    let mut scan = scan(Span::prefix(prefix).with_binary(), at);
+    let span = span.with_binary();
+    let mut scan = scan(span.clone(), at);
     scan.read = Some(Read::Stale);
-    client.pages(Request::Scan(scan), |_, mut page: Page| {
+    omissions::whole_pages(client, Request::Scan(scan), &span, |_, mut page: Page| {
         page.items.retain(|item| item.key.is_binary());
         take(page.items)
-    })
-}
-
-/// Tells the user how many binary (non-text) keys a read of the key range `span` has left out. The
-/// note is optional, so this neither retries nor fails.
-///
-/// The keys are counted at each revision or time in `moments`, where `None` means now. The note
-/// shows the largest of these counts.
-pub(crate) fn note_omitted(
-    client: &mut CliNodeClient,
-    span: &Span,
-    moments: &[Option<Moment>],
-    output: &CliOutputStreams,
-) {
-    let counts = moments.iter().filter(|_| span.is_text_only()).filter_map(|at| {
-        let line =
-            client.call_once(&Call::new(count_request(span.clone(), *at)), client.deadline());
-        decode::result::<Page>(&line.ok()?).ok()?.omitted
-    });
-    if let Some(count) = counts.max() {
-        output.note(&format!("binary keys left out: {count}; list --binary shows them"));
-    }
+    })?;
+    Ok(())
 }

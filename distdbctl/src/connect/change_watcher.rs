@@ -37,6 +37,10 @@ const EVENTS_MAX: usize = 1_024;
 /// The watches on the same connection have lower request ids, so it can't collide with them.
 const PROGRESS_ID: u64 = SELECTIONS_MAX as u64;
 
+/// The progress interval of further prefixes. Only a watch that asks for progress is notified at
+/// once when the user loses a part of its prefix, and one watch suffices to show that the node lives.
+const RARE_PROGRESS: Duration = Duration::from_hours(1);
+
 /// The reason why [`KeyChangeWatcher::wait`] returned.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum ChangeWaitOutcome {
@@ -230,6 +234,7 @@ impl KeyChangeWatcher {
             match outcome {
                 Ok(None) => break,
                 Ok(Some(Event::Changes(..) | Event::Begun(..))) => has_changed = true,
+                Ok(Some(Event::Omitted(_, omitted))) => has_changed |= omitted.forbidden,
                 Ok(Some(Event::Progress(..) | Event::Behind(..) | Event::Responding)) => {}
                 Ok(Some(Event::Interrupted(error))) => return Err(error.into()),
                 // `Silent` means that the node has sent nothing for a while. That is no error if it
@@ -257,7 +262,12 @@ impl KeyChangeWatcher {
 
 fn watches_of(selections: Vec<Selection>, client: &CliNodeClient) -> Watches {
     let request = |(at, selection)| {
-        Request::Watch(Watch { progress: (at == 0).then_some(PROGRESS), ..Watch::new(selection) })
+        let progress = match selection {
+            _ if at == 0 => Some(PROGRESS),
+            Selection::Prefix(_) => Some(RARE_PROGRESS),
+            Selection::Key(_) => None,
+        };
+        Request::Watch(Watch { progress, ..Watch::new(selection) })
     };
     let requests = selections.into_iter().enumerate().map(request).collect();
     Watches::new(Clock::Monotonic.now(), requests, client.policy())

@@ -13,18 +13,18 @@ use distdb_protocol::modes::{Mode, ModeTable};
 use distdb_protocol::ops::cluster::Modes;
 use distdb_protocol::ops::failure::{ErrorCode, Failure};
 use distdb_protocol::ops::keys::{Get, Moment, Range, Read, Selection};
+use distdb_protocol::ops::omitted::Omitted;
 use distdb_protocol::ops::reply::{self, Header, Item};
 use distdb_protocol::ops::request::Request;
 use distdb_protocol::ops::scan::{Page, Scan};
 use distdb_protocol::ops::span::Span;
 use distdb_protocol::ops::status::Hello;
 
-use crate::connect::binary_keys;
 use crate::connect::change_watcher::SELECTIONS_MAX;
 use crate::connect::client::{CliNodeClient, decode};
 use crate::connect::key_snapshot::copy::KeyCopy;
 use crate::connect::key_snapshot::prefetch::KeyPrefetcher;
-use crate::connect::readable::{self, probe};
+use crate::connect::omissions;
 use crate::error::{CliError, CliErrorCode};
 use crate::flags::job_flags::FirstReadFlags;
 use crate::output::CliOutputStreams;
@@ -46,6 +46,8 @@ pub(crate) struct LazyKeyValueSnapshot {
     /// causal mode.
     was_raft_mode: bool,
     read: KeyCopy,
+    /// What the node has left out of each prefix that it was asked for.
+    omitted: BTreeMap<String, Omitted>,
     /// A cache of keys from earlier reads, which watch events have brought up to this snapshot's
     /// revision. Reading one of these keys needs no request to the node.
     current: Arc<KeyCopy>,
@@ -65,6 +67,7 @@ impl LazyKeyValueSnapshot {
             may_fall_back: false,
             was_raft_mode: false,
             read: KeyCopy::default(),
+            omitted: BTreeMap::new(),
             current: Arc::default(),
             earlier: Arc::default(),
             prefetcher: KeyPrefetcher::default(),
@@ -84,6 +87,7 @@ impl LazyKeyValueSnapshot {
             self.freshness = Some(Read::Stale);
         }
         self.read.revision = current.revision;
+        self.read.is_unreported = current.is_unreported;
         Self { current, ..self }
     }
 
@@ -175,9 +179,7 @@ impl LazyKeyValueSnapshot {
         // old revision instead of the latest one.
         self.read = KeyCopy::default();
         let selection = Selection::Prefix(prefix.to_owned());
-        self.check_complete(&selection)?;
         let (revisions, items) = self.call(&selection, end, at.map(Moment::Revision))?;
-        self.check_complete(&selection)?;
         let revision = at.or(revisions.first().copied()).filter(|_| self.was_raft_mode);
         let message = || format!("not all keys with the prefix {prefix:?} are in raft mode");
         Ok((revision.ok_or_else(|| Failure::new(ErrorCode::ModeMismatch, message()))?, items))
@@ -204,26 +206,30 @@ impl LazyKeyValueSnapshot {
         prefix: &str,
         revision: u64,
     ) -> Result<Page, CliError> {
-        let mut scan = Scan::new(Span::prefix(prefix));
+        let span = Span::prefix(prefix);
+        let mut scan = Scan::new(span.clone());
         scan.min_mod_revision = revision + 1;
         scan.keys_only = true;
         scan.limit = 1;
-        let page = self.client.call(&Request::Scan(scan))?;
-        self.check_complete(&Selection::Prefix(prefix.to_owned()))?;
-        Ok(page)
+        let reply = decode::reply(&self.client.call_raw(&Request::Scan(scan), None)?)?;
+        omissions::require_whole(&mut self.client, reply.header.omitted.as_deref(), &span)?;
+        Ok(reply.result.expect("a success has a result"))
     }
 
-    /// Returns the keys and prefixes to watch: those that were read, and extra keys that detect
-    /// lost permissions. The result has at most [`SELECTIONS_MAX`] entries.
-    ///
-    /// Suppose the user loses the permission to read a prefix. A watch on the prefix then silently
-    /// hides changes, whereas a watch on a single key fails. So for a user under access rules, each
-    /// prefix gets one such key, chosen by [`probe`].
+    /// Returns the keys and prefixes to watch: those that were read, and the [probes](Self::probes).
+    /// The result has at most [`SELECTIONS_MAX`] entries.
     pub(crate) fn to_watch(&self) -> Vec<Selection> {
         let read = &self.read.selections;
-        let probes = read.iter().filter(|_| self.is_limited).filter_map(probe);
-        let probes = probes.map(Selection::Key).filter(|probe| !read.contains(probe));
+        let probes = self.probes().filter(|probe| !read.contains(probe));
         read.iter().cloned().chain(probes).take(SELECTIONS_MAX).collect()
+    }
+
+    /// Returns one key for each prefix, if the daemon is of 0.8.0. Such a daemon does not say that a
+    /// watch of a prefix has begun to hide changes, but it ends the watch of a forbidden key.
+    fn probes(&self) -> impl Iterator<Item = Selection> {
+        let are_needed = self.is_limited && self.read.is_unreported;
+        let read = self.read.selections.iter().filter(move |_| are_needed);
+        read.filter_map(omissions::probe_key).map(Selection::Key)
     }
 
     /// Whether access rules may hide keys from this user.
@@ -232,32 +238,20 @@ impl LazyKeyValueSnapshot {
     }
 
     /// Whether there is room for all the watches needed to notice a revoked read permission.
-    ///
-    /// A watch on a prefix silently hides forbidden changes, but a watch on a single key fails. So
-    /// a user under access rules needs one extra single-key watch for each prefix (see [`probe`]).
-    /// The total must not exceed [`SELECTIONS_MAX`].
     pub(crate) fn can_watch_permissions(&self) -> bool {
-        let read = &self.read.selections;
-        let probes = read.iter().filter(|_| self.is_limited).filter_map(probe);
-        read.len() + probes.count() <= SELECTIONS_MAX
+        self.read.selections.len() + self.probes().count() <= SELECTIONS_MAX
     }
 
     /// Warns if a prefix that was read also contains binary keys, which the snapshot omits.
-    pub(crate) fn note_omitted(&mut self, output: &CliOutputStreams) {
-        for selection in self.read.selections.iter().filter(|_| self.read.revision.is_some()) {
-            binary_keys::note_omitted(&mut self.client, &selection.clone().into(), &[None], output);
+    pub(crate) fn note_omitted(&self, output: &CliOutputStreams) {
+        for omitted in self.omitted.values() {
+            omissions::note_binary(Some(omitted), output);
         }
     }
 
-    /// If `selection` is a prefix, fails unless the user may read all keys with that prefix. The
-    /// node would otherwise silently omit the forbidden keys from the list.
-    fn check_complete(&mut self, selection: &Selection) -> Result<(), CliError> {
-        match selection {
-            Selection::Prefix(prefix) if self.is_limited => {
-                readable::require_readable(&mut self.client, prefix)
-            }
-            Selection::Prefix(_) | Selection::Key(_) => Ok(()),
-        }
+    /// Fails if `prefix`, which was read, also has a binary key.
+    pub(crate) fn refuse_binary_variables(&mut self, prefix: &str) -> Result<(), CliError> {
+        omissions::refuse_binary_variables(&mut self.client, self.omitted.get(prefix), prefix)
     }
 
     fn values_of(&mut self, selection: &Selection) -> Result<Vec<(Key, Vec<u8>)>, CliError> {
@@ -269,12 +263,7 @@ impl LazyKeyValueSnapshot {
         {
             return pairs(Vec::from_iter(item));
         }
-        // Check that the user may read the whole prefix both before and after the read, because the
-        // access rules may change in between.
-        self.check_complete(selection)?;
-        let values = self.request_values(selection)?;
-        self.check_complete(selection)?;
-        Ok(values)
+        self.request_values(selection)
     }
 
     fn request_values(&mut self, selection: &Selection) -> Result<Vec<(Key, Vec<u8>)>, CliError> {
@@ -381,15 +370,20 @@ impl LazyKeyValueSnapshot {
             Selection::Key(key) => {
                 let get = Request::Get(Get { at, read, min_revision, ..Get::new(key) });
                 self.client
-                    .pages(get, |header, got: reply::Get| add(header, Vec::from_iter(got.item)))
+                    .pages(get, |header, got: reply::Get| add(header, Vec::from_iter(got.item)))?;
             }
             Selection::Prefix(prefix) => {
+                let span = Span::prefix(&prefix);
                 let end = end.map(str::to_owned);
                 let list =
-                    Request::List(Range { prefix, end, at, read, min_revision, ..Range::new() });
-                self.client.pages(list, |header, page: reply::List| add(header, page.items))
+                    Range { prefix: prefix.clone(), end, at, read, min_revision, ..Range::new() };
+                let take = |header: &Header, page: reply::List| add(header, page.items);
+                let omitted =
+                    omissions::whole_pages(&mut self.client, Request::List(list), &span, take)?;
+                self.read.is_unreported |= omitted.is_none();
+                self.omitted.extend(omitted.map(|omitted| (prefix, omitted)));
             }
-        }?;
+        }
         Ok((revisions, items))
     }
 }

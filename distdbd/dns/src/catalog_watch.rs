@@ -47,7 +47,7 @@ pub(crate) fn run(config: &Config, server: &DnsServer) {
                     tracing::warn!("can't follow {SERVICES}, retrying: {error}");
                 }
             }
-            None => {}
+            Some(Event::Omitted(_)) | None => {}
         }
     }
 }

@@ -7,6 +7,7 @@ use std::fmt;
 use distdb_protocol::client::{Error, ErrorKind};
 use distdb_protocol::ops::etcd_auth::AuthRefusal;
 use distdb_protocol::ops::failure::{Applied, ErrorCode};
+use distdb_protocol::ops::reason::Reason;
 use hyper::StatusCode;
 
 use crate::log_throttle::ThrottledWarning;
@@ -126,7 +127,7 @@ impl From<Error> for Status {
         if error.applied() != Applied::No {
             return Self::TIMED_OUT;
         }
-        if let Some(refusal) = AuthRefusal::of(error.message()) {
+        if let Some(Reason::EtcdAuth(refusal)) = error.reason() {
             return refusal.into();
         }
         let code = match error.kind() {
@@ -157,9 +158,9 @@ impl From<Error> for Status {
             ErrorCode::Denied => {
                 // Log the denial. Administrative calls have their own log rate limit, so that a
                 // flood of denied ordinary calls can't hide their warnings.
-                let warning = if lacks_admin(&error) { &ADMIN_DENIED } else { &DENIED };
-                let advice = advice_on_denial(&error);
-                warning.log_without_client(advice.as_deref().unwrap_or(error.message()));
+                let needs_admin = error.reason() == Some(Reason::NeedsAdmin);
+                let warning = if needs_admin { &ADMIN_DENIED } else { &DENIED };
+                warning.log_without_client(&error);
                 Self::DENIED
             }
             ErrorCode::BadRequest => Self::own(Code::InvalidArgument, error),
@@ -174,19 +175,6 @@ impl From<Error> for Status {
             | ErrorCode::Conflict => Self::own(Code::FailedPrecondition, error),
         }
     }
-}
-
-/// If `error` says that the gateway's Unix user or role lacks a permission, returns that message
-/// with the command that grants the permission.
-pub(crate) fn advice_on_denial(error: &Error) -> Option<String> {
-    let message = Some(error.message()).filter(|_| error.code() == Some(ErrorCode::Denied))?;
-    let who = message.split_once(" lacks the right ")?.0.rsplit(' ').next()?;
-    let rights = if lacks_admin(error) { "admin" } else { "read,write PREFIX" };
-    Some(format!("{message}; to grant it, run: distdbctl access allow {who} {rights}"))
-}
-
-fn lacks_admin(error: &Error) -> bool {
-    error.message().contains(" lacks the right admin")
 }
 
 impl From<AuthRefusal> for Status {

@@ -42,7 +42,7 @@ pub(crate) enum OutgoingReplyLine {
         mode: Option<Mode>,
         bytes: usize,
     },
-    /// A message that reports a watch's progress or its end, and its estimated size. Flow control
+    /// Any other message of a watch, such as its progress, and its estimated size. Flow control
     /// counts that size in [`ClientFlowControl::watch_bytes`] until the message is written.
     Watch(Box<WatchLine>, usize),
 }
@@ -54,10 +54,10 @@ impl OutgoingReplyLine {
 
     pub(super) fn watch(line: WatchLine, bytes: usize) -> Self {
         match line {
-            WatchLine::Events { id, events, revision, more, mode } => {
+            WatchLine::Events { id, events, revision, more, mode, omitted: None } => {
                 Self::Events { id, events, revision, more, mode, bytes }
             }
-            WatchLine::Progress { .. } | WatchLine::End { .. } => {
+            WatchLine::Events { .. } | WatchLine::Progress { .. } | WatchLine::End { .. } => {
                 Self::Watch(Box::new(line), bytes)
             }
         }
@@ -140,7 +140,8 @@ impl EncodedReplyLines {
                 self.encode(|bytes| ReplyLine::new(id, header, outcome).append_to(bytes));
             }
             OutgoingReplyLine::Events { id, events, revision, more, mode, bytes } => {
-                self.append_watch(&WatchLine::Events { id, events, revision, more, mode }, bytes);
+                let line = WatchLine::Events { id, events, revision, more, mode, omitted: None };
+                self.append_watch(&line, bytes);
             }
             OutgoingReplyLine::Watch(line, bytes) => self.append_watch(&line, bytes),
         }
@@ -415,8 +416,15 @@ mod tests {
         let events = Events::new(Vec::new());
         let line = match id % 500 {
             0..100 => return reply(id),
-            100..110 => WatchLine::Progress { id: name, progress: id },
-            _ => WatchLine::Events { id: name, events, revision: id, more: false, mode: None },
+            100..110 => WatchLine::Progress { id: name, progress: id, omitted: None },
+            _ => WatchLine::Events {
+                id: name,
+                events,
+                revision: id,
+                more: false,
+                mode: None,
+                omitted: None,
+            },
         };
         OutgoingReplyLine::watch(line, LINE_BYTES)
     }
@@ -424,7 +432,7 @@ mod tests {
     #[test]
     fn lines_with_long_ids_are_encoded_one_block_at_a_time() {
         let id = serde_json::from_value(serde_json::json!("\u{1}".repeat(1_024))).ok();
-        let line = WatchLine::Progress { id, progress: 1 };
+        let line = WatchLine::Progress { id, progress: 1, omitted: None };
         let lines = (0..100).map(|_| OutgoingReplyLine::watch(line.clone(), 0)).collect();
         let mut rest = Some(QueuedReplyLines::Watch(lines, 100));
         let mut written = 0;

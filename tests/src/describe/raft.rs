@@ -188,6 +188,7 @@ fn outcome_of(outcome: &Answered) -> String {
         Answered::Settings(_) | Answered::LeaderZone(_) => "settings".to_owned(),
         Answered::Transferred(leader) => format!("{leader} leads"),
         Answered::NotLeader => "not leader".to_owned(),
+        Answered::AlreadyVoter(_) => "refused: bad_request".to_owned(),
         Answered::Refused { code, .. } => format!("refused: {code}"),
     }
 }

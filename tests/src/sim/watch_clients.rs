@@ -122,7 +122,7 @@ impl WatchClient {
             }
             Event::Progress(_, revision) => segment.reach(revision + 1),
             Event::Changes(..) | Event::Behind(..) | Event::Interrupted(_) => {}
-            Event::Silent | Event::Responding => {}
+            Event::Omitted(..) | Event::Silent | Event::Responding => {}
         }
     }
 }

@@ -192,8 +192,11 @@ impl Client {
     /// `between=(start, end)` selects the keys from start up to, but not including, end. A `limit`
     /// of 0 is none. `at` reads a past revision. `stale` reads the node's own copy, which needs no
     /// quorum but may be out of date.
+    ///
+    /// Raises Denied if the user may read only a part of the keys. With `partial`, it returns that
+    /// part. The result's `omitted` says what is left out.
     #[pyo3(signature = (
-        prefix=None, *, between=None, limit=0, keys_only=false, at=None, stale=false
+        prefix=None, *, between=None, limit=0, keys_only=false, at=None, stale=false, partial=false
     ))]
     fn list(
         &self,
@@ -204,6 +207,7 @@ impl Client {
         keys_only: bool,
         at: Option<u64>,
         stale: bool,
+        partial: bool,
     ) -> PyResult<Task> {
         let range = match (prefix, between) {
             (prefix, None) => Range::prefix(&prefix.unwrap_or_default()),
@@ -214,11 +218,13 @@ impl Client {
             .limit(limit)
             .with_flag(keys_only, Range::keys_only)
             .with(at, Range::at)
-            .with_flag(stale, Range::stale);
+            .with_flag(stale, Range::stale)
+            .with_flag(partial, Range::partial);
         self.start(py, |client| async move {
             let list = client.list(range).await?;
             let revision = list.revision();
-            Ok(Entries { entries: list.collect().await?, revision, more: false })
+            let omitted = list.omitted().cloned();
+            Ok(Entries { entries: list.collect().await?, revision, more: false, omitted })
         })
     }
 
@@ -246,7 +252,12 @@ impl Client {
     ///
     /// It yields every change from now on, or from the revision `start`. To miss nothing after a
     /// `list`, start at the list's revision plus one. With `previous`, events have the old value.
-    #[pyo3(signature = (key=None, *, prefix=None, between=None, start=None, previous=false))]
+    ///
+    /// Raises Denied if the user may read only a part of the keys, and so does a running watch when
+    /// the user loses a part. With `partial`, it yields the changes of the readable part.
+    #[pyo3(signature = (
+        key=None, *, prefix=None, between=None, start=None, previous=false, partial=false
+    ))]
     fn watch(
         &self,
         py: Python<'_>,
@@ -255,21 +266,29 @@ impl Client {
         between: Option<(String, String)>,
         start: Option<u64>,
         previous: bool,
+        partial: bool,
     ) -> PyResult<Task> {
         let watch = match Keys::of(key, prefix, between)? {
             Keys::One(key) => Watch::key(&key),
             Keys::Prefix(prefix) => Watch::prefix(&prefix),
             Keys::Between(start, end) => Watch::between(&start, &end),
         };
-        let watch = watch.with(start, Watch::from).with_flag(previous, Watch::previous);
+        let watch = watch
+            .with(start, Watch::from)
+            .with_flag(previous, Watch::previous)
+            .with_flag(partial, Watch::partial);
         let client = self.rust_client();
         Task::spawn_watch(py, async move { client.watch(watch).await.map(Stream::of_watcher) })
     }
 
     /// Loads the keys that begin with `prefix`, and returns a Follower: a read-only mapping from
     /// whole keys to entries, which stays current.
-    fn follow(&self, py: Python<'_>, prefix: String) -> PyResult<Task> {
-        Follower::start(py, self.clone(), prefix)
+    ///
+    /// Raises Denied if the user may read only a part of the prefix, unless `partial` accepts that
+    /// part. If the user loses a part later, the follower drops it, and its snapshot says so.
+    #[pyo3(signature = (prefix, *, partial=false))]
+    fn follow(&self, py: Python<'_>, prefix: String, partial: bool) -> PyResult<Task> {
+        Follower::start(py, self.clone(), prefix, partial)
     }
 
     /// Creates a Lease, and renews it until it is released.

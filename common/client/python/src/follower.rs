@@ -2,11 +2,11 @@
 
 use std::sync::{Arc, Mutex};
 
-use distdb_client::tokio as library;
+use distdb_client::{Follow, tokio as library};
 use pyo3::prelude::*;
 use tokio::sync::watch;
 
-use crate::arguments::Seconds;
+use crate::arguments::{Builder, Seconds};
 use crate::client::Client;
 use crate::failure::Failure;
 use crate::results::{Entries, ToPython};
@@ -35,10 +35,16 @@ const CLOSED: Failure = Failure::Closed("following");
 
 impl Follower {
     /// Returns a task whose result is a loaded follower.
-    pub(crate) fn start(py: Python<'_>, client: Client, prefix: String) -> PyResult<Task> {
+    pub(crate) fn start(
+        py: Python<'_>,
+        client: Client,
+        prefix: String,
+        accepts_part: bool,
+    ) -> PyResult<Task> {
         let library = client.rust_client();
         Task::spawn(py, async move {
-            let reader = library.follow(&prefix).await?;
+            let keys = Follow::prefix(&prefix).with_flag(accepts_part, Follow::partial);
+            let reader = library.follow(keys).await?;
             let waiter = reader.clone().into();
             let copy = Arc::new(Copy { reader, waiter, is_closed: watch::Sender::new(false) });
             Ok::<_, Failure>(Self { client, prefix, copy: Some(ProcessLocal::new(copy)).into() })
@@ -51,7 +57,10 @@ impl Follower {
             if let Ok(copy) = copy.ok_or(CLOSED)? {
                 return Ok(copy);
             }
-            let loaded = Self::start(py, self.client.clone(), self.prefix.clone())?.wait(py)?;
+            // The follower is already running, so it goes on with whatever the user may read.
+            let accepts_part = true;
+            let loading = Self::start(py, self.client.clone(), self.prefix.clone(), accepts_part)?;
+            let loaded = loading.wait(py)?;
             let loaded = lock(&loaded.cast::<Self>()?.get().copy).take();
             // Another thread may have loaded or closed the follower meanwhile.
             let mut copy = lock(&self.copy);
@@ -77,7 +86,8 @@ impl Follower {
     fn snapshot<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
         let snapshot = self.copy(py)?.reader.snapshot();
         let entries = snapshot.entries.into_values().collect();
-        Entries { entries, revision: snapshot.revision, more: false }.to_python(py)
+        Entries { entries, revision: snapshot.revision, more: false, omitted: snapshot.omitted }
+            .to_python(py)
     }
 
     fn revision(&self, py: Python<'_>) -> PyResult<u64> {

@@ -1,6 +1,6 @@
 //! Converts the results of the client library to the classes of `distdb._results`.
 
-use distdb_client::{Changes, Entry, Event, Leader, OpResult, TxnResult};
+use distdb_client::{Changes, Entry, Event, Leader, Omitted, OpResult, TxnResult};
 use pyo3::exceptions::PyNotImplementedError;
 use pyo3::prelude::*;
 use pyo3::types::PyTuple;
@@ -96,11 +96,30 @@ pub(crate) struct Entries {
     pub(crate) revision: u64,
     /// Whether a transaction has left out further keys of the range.
     pub(crate) more: bool,
+    pub(crate) omitted: Option<Omitted>,
+}
+
+impl ToPython for Omitted {
+    fn to_python(self, py: Python<'_>) -> PyResult<Bound<'_, PyAny>> {
+        construct!(
+            py,
+            Omitted,
+            forbidden = self.forbidden,
+            binary = self.binary,
+            other_modes = self.other_modes
+        )
+    }
 }
 
 impl ToPython for Entries {
     fn to_python(self, py: Python<'_>) -> PyResult<Bound<'_, PyAny>> {
-        let list = construct!(py, Entries, revision = self.revision, more = self.more)?;
+        let list = construct!(
+            py,
+            Entries,
+            revision = self.revision,
+            more = self.more,
+            omitted = self.omitted
+        )?;
         list.call_method1(intern!(py, "extend"), (Tuple(self.entries).to_python(py)?,))?;
         Ok(list)
     }
@@ -158,7 +177,7 @@ impl ToPython for Step {
             OpResult::Put(written) => written.previous.to_python(py),
             OpResult::Get(entry) => entry.to_python(py),
             OpResult::List { entries, more } => {
-                Entries { entries, revision: self.revision, more }.to_python(py)
+                Entries { entries, revision: self.revision, more, omitted: None }.to_python(py)
             }
             OpResult::Delete(count) => count.to_python(py),
             OpResult::Incr(value) => value.to_python(py),

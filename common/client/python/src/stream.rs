@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use distdb_client::tokio::{Observer, Watcher};
-use distdb_client::{Changes, Error, ErrorCode, ErrorKind, Event, Leader};
+use distdb_client::{Changes, Error, ErrorCode, ErrorKind, Event, Leader, Omitted};
 use pyo3::prelude::*;
 use tokio::sync::mpsc;
 
@@ -36,6 +36,7 @@ struct State {
     is_closed: AtomicBool,
     /// Whether the watch's node is down or cut off, or the watch has failed.
     is_delayed: AtomicBool,
+    omitted: Mutex<Option<Omitted>>,
 }
 
 enum Item {
@@ -59,12 +60,14 @@ type Sender = mpsc::Sender<Result<Item, Error>>;
 impl Stream {
     /// Must be called on the runtime.
     pub(crate) fn of_watcher(mut watcher: Watcher) -> Self {
-        Self::spawn(|sender, state| async move {
+        let state = State { omitted: watcher.omitted().into(), ..State::default() };
+        Self::spawn(state, |sender, state| async move {
             loop {
                 let next = poll_fn(|context| {
                     // `next` is cancel safe, so each poll may use a new future.
                     let polled = pin!(watcher.next()).poll(context);
                     state.is_delayed.store(!watcher.is_current(), Ordering::Relaxed);
+                    *lock(&state.omitted) = watcher.omitted();
                     polled
                 });
                 let Some(changes) = next.await else { break };
@@ -76,19 +79,19 @@ impl Stream {
 
     /// Must be called on the runtime.
     pub(crate) fn of_observer(mut observer: Observer) -> Self {
-        Self::spawn(|sender, _| async move {
+        Self::spawn(State::default(), |sender, _| async move {
             while let Some(leader) = observer.next().await {
                 let _ = sender.send(leader.map(Item::Leader)).await;
             }
         })
     }
 
-    fn spawn<F>(produce: impl FnOnce(Sender, Arc<State>) -> F) -> Self
+    fn spawn<F>(state: State, produce: impl FnOnce(Sender, Arc<State>) -> F) -> Self
     where
         F: Future<Output = ()> + Send + 'static,
     {
         let (sender, items) = mpsc::channel(READ_AHEAD_MAX);
-        let state = Arc::<State>::default();
+        let state = Arc::new(state);
         let producer = AbortOnDrop(tokio::spawn(produce(sender, Arc::clone(&state))));
         let buffer = Buffer { items, events: VecDeque::new(), revision: 0, error: None };
         let buffer = Arc::new(buffer.into());
@@ -128,6 +131,11 @@ impl Stream {
         self.0.get().is_ok_and(|Reader { state, .. }| {
             !state.is_closed.load(Ordering::Relaxed) && !state.is_delayed.load(Ordering::Relaxed)
         })
+    }
+
+    fn omitted<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
+        let omitted = lock(&self.0.get()?.state.omitted).clone();
+        omitted.to_python(py)
     }
 
     fn close(&self) {

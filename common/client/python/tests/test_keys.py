@@ -171,7 +171,9 @@ def test_a_lock_waits_out_an_outage_of_a_node_that_its_client_knows(node, db, ba
 
 
 def test_a_failed_release_leaves_the_work_done(node):
-    with distdb.Client(node.socket, timeout=SLOWNESS).lock("a", ttl=PATIENCE, wait=PATIENCE) as lock:
+    with distdb.Client(node.socket, timeout=SLOWNESS).lock(
+        "a", ttl=PATIENCE, wait=PATIENCE
+    ) as lock:
         node.kill()
     assert not lock.is_held()
 

@@ -7,7 +7,7 @@ use distdb_protocol::client::{Error, Machine};
 
 use crate::blocking::background::{self, StopOnDrop};
 use crate::blocking::{Client, next_event, wait_for};
-use crate::follow::{self, FollowedKeys, read_methods};
+use crate::follow::{Follow, FollowedKeys, read_methods};
 use crate::raw::Clock;
 use crate::shared_methods::lock;
 
@@ -20,10 +20,11 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// Fails if the keys can't be loaded, or if not all keys with the prefix are in raft mode.
-    pub fn follow(&self, prefix: &str) -> Result<Follower, Error> {
+    /// Fails if the keys can't be loaded, or if not all keys with the prefix are in raft mode. Also
+    /// fails if the user may read only a part of the prefix, unless it is [`Follow::partial`].
+    pub fn follow(&self, prefix: impl Into<Follow>) -> Result<Follower, Error> {
         let mut link = self.another();
-        let mut machine = follow::machine(prefix, link.policy())?;
+        let mut machine = prefix.into().into_machine(link.policy())?;
         let mut keys = FollowedKeys::default();
         while !keys.has_started() {
             keys.on_event(next_event(&mut link, &mut machine, None)?.expect("it has no deadline"));
@@ -53,8 +54,9 @@ impl Client {
 ///
 /// The copy stays current through restarts, compactions and restores. During an outage it keeps its
 /// last state, and [`Follower::is_current`] is `false`. It has only the keys that the user may
-/// read, so it becomes empty if the user loses the permission, or if the node is removed. If a part
-/// of the prefix leaves raft mode, the copy is not current, and is reloaded every 4 seconds.
+/// read, so it shrinks if the user loses a part of the prefix; its snapshot then says so. It becomes
+/// empty if the user loses the whole prefix, or if the node is removed. If a part of the prefix
+/// leaves raft mode, the copy is not current, and is reloaded every 4 seconds.
 ///
 /// Clones share the copy. Its updates stop when the last clone is dropped.
 #[derive(Debug, Clone)]

@@ -3,16 +3,16 @@
 use distdb_protocol::client::Error;
 use tokio::sync::watch;
 
-use crate::follow::{self, FollowedKeys, read_methods};
+use crate::follow::{Follow, FollowedKeys, read_methods};
 use crate::raw::Clock;
 use crate::tokio::Client;
 
 impl Client {
     /// Loads the keys that begin with `prefix`, and keeps this copy current in a background task.
     /// It starts and fails like the [blocking method](crate::Client::follow).
-    pub async fn follow(&self, prefix: &str) -> Result<Follower, Error> {
+    pub async fn follow(&self, prefix: impl Into<Follow>) -> Result<Follower, Error> {
         let mut link = self.link();
-        let mut machine = follow::machine(prefix, self.policy)?;
+        let mut machine = prefix.into().into_machine(self.policy)?;
         let mut keys = FollowedKeys::default();
         while !keys.has_started() {
             keys.on_event(link.next(&mut machine, Clock::Monotonic).await?);

@@ -3,19 +3,20 @@
 use std::fmt;
 use std::future::poll_fn;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
 
 use distdb_protocol::client::Error;
 use distdb_protocol::client::observe::{Event, Observe};
 use distdb_protocol::client::watch::CONNECT_MAX;
+use distdb_protocol::ops::omitted::Omitted;
 use distdb_protocol::ops::request::Call;
 use futures_core::Stream;
 use serde::de::IgnoredAny;
 
 use crate::election::Leader;
 use crate::raw::Clock;
+use crate::shared_methods::lock;
 use crate::tokio::{Client, Link};
 use crate::watch::{Changes, WatchSubscription};
 
@@ -25,16 +26,28 @@ use crate::watch::{Changes, WatchSubscription};
 #[derive(Debug)]
 pub struct Watcher {
     items: TryUnfoldStream<WatchStreamState, Changes>,
-    is_current: Arc<AtomicBool>,
+    status: Arc<Mutex<WatchStatus>>,
+}
+
+/// What the stream's pending future has learned, for the methods of [`Watcher`].
+#[derive(Debug)]
+struct WatchStatus {
+    is_current: bool,
+    omitted: Option<Omitted>,
+}
+
+impl WatchStatus {
+    fn of(subscription: &WatchSubscription) -> Self {
+        Self { is_current: subscription.is_current, omitted: subscription.omitted.clone() }
+    }
 }
 
 impl Watcher {
     pub(super) fn new(client: &Client, link: Link, subscription: WatchSubscription) -> Self {
         let client = client.with_timeout(CONNECT_MAX);
-        let is_current = Arc::new(true.into());
-        let watching =
-            WatchStreamState { client, link, subscription, is_current: Arc::clone(&is_current) };
-        Self { items: TryUnfoldStream::new(watching, |state| Box::pin(state.next())), is_current }
+        let status = Arc::new(Mutex::new(WatchStatus::of(&subscription)));
+        let watching = WatchStreamState { client, link, subscription, status: Arc::clone(&status) };
+        Self { items: TryUnfoldStream::new(watching, |state| Box::pin(state.next())), status }
     }
 
     /// Waits for the next changes. Returns `None` only if the watch has already returned an error.
@@ -47,7 +60,13 @@ impl Watcher {
     /// Returns `false` if changes may be delayed: the node was down or cut off from the cluster
     /// when this watcher last waited for changes.
     pub fn is_current(&self) -> bool {
-        self.is_current.load(Ordering::Relaxed)
+        lock(&self.status).is_current
+    }
+
+    /// Returns the kinds of key that the watch left out when it last waited for changes. Returns
+    /// `None` for a watch of one key, or if the daemon is of 0.8.0.
+    pub fn omitted(&self) -> Option<Omitted> {
+        lock(&self.status).omitted.clone()
     }
 }
 
@@ -63,19 +82,19 @@ struct WatchStreamState {
     client: Client,
     link: Link,
     subscription: WatchSubscription,
-    is_current: Arc<AtomicBool>,
+    status: Arc<Mutex<WatchStatus>>,
 }
 
 impl WatchStreamState {
     async fn next(mut self) -> Result<(Changes, Self), Error> {
-        let Self { client, link, subscription, is_current } = &mut self;
+        let Self { client, link, subscription, status } = &mut self;
         loop {
             if let Some(check) = subscription.check.clone() {
                 subscription.on_checked(client.request::<IgnoredAny>(Call::new(check)).await)?;
             }
             let event = link.next(&mut subscription.watches, Clock::Monotonic).await?;
-            let changes = subscription.on_event(event);
-            is_current.store(subscription.is_current, Ordering::Relaxed);
+            let changes = subscription.on_event(event)?;
+            *lock(status) = WatchStatus::of(subscription);
             if let Some(changes) = changes {
                 return Ok((changes, self));
             }

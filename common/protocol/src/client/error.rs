@@ -4,6 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use crate::ops::failure::{Applied, ErrorCode, Failure};
+use crate::ops::reason::Reason;
 
 /// The error of a failed request. [`Error::applied`] says whether a write took effect.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -84,6 +85,11 @@ impl Error {
     /// `condition_failed`, as for a false condition, but a retry with the same token fails too.
     pub fn is_fenced(&self) -> bool {
         self.details.fenced
+    }
+
+    /// Returns the cause of the error, if its code has several and the node has named one.
+    pub fn reason(&self) -> Option<Reason> {
+        self.details.reason
     }
 
     /// Replaces the hint.

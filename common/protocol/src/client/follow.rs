@@ -7,15 +7,15 @@
 //! 2. Watch the keys from the list's revision on. The watch resumes by itself after an outage.
 //! 3. If the watch can't continue, as after a compaction or a restore, go back to step 1.
 //!
-//! A change of the access rules hides or reveals keys without any event. So a second watch, the
-//! *sentinel*, is on the key that equals the prefix. A node denies or ends that watch unless the
-//! user may read all keys with the prefix. A client without a sentinel instead compares its copy
-//! with a checksum from the node every few seconds.
+//! A change of the access rules hides or reveals keys without any event, but the watch reports it,
+//! and the keys are then listed again. The watch can't report a change from before its start. So
+//! the copy is compared with a checksum from the node once after the list, and, if the user may
+//! read only a part, once after each outage.
 //!
-//! The watch of the keys reports only raft mode, and a longer prefix may leave that mode at any
-//! time. So a third watch, the *mode watch*, starts at a revision that never comes. It gets no
-//! change in raft mode, but the node tells it of every other mode that the prefix has or gains.
-//! While there is one, the copy is not current, and the keys are listed every few seconds instead.
+//! The watch also reports if a longer prefix leaves raft mode. The copy is then not current, and
+//! the keys are listed every few seconds instead.
+//!
+//! A daemon of 0.8.0 reports neither, so the checksum and the mode are polled every few seconds.
 //!
 //! # Invariants
 //!
@@ -37,12 +37,11 @@ use serde::de::IgnoredAny;
 use crate::client::follow::copy::PrefixCopy;
 use crate::client::watch::{self, CONNECT_MAX, PROGRESS, Watches};
 use crate::client::{Error, Machine, Output, Patience, Policy, decode, pages, pipeline};
-use crate::key::Key;
 use crate::modes::Mode;
 use crate::ops::Id;
-use crate::ops::admin::Watch;
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::keys::{Range, Read, Selection};
+use crate::ops::omitted::Omitted;
 use crate::ops::range_watch::WatchRange;
 use crate::ops::reply::{Item, List};
 use crate::ops::request::{Call, Request};
@@ -60,11 +59,8 @@ const COMPARE_INTERVAL: Duration = Duration::from_secs(4);
 /// timeout error, which gives the reason.
 const GRACE: Duration = Duration::from_millis(100);
 
-/// The request id of a [`CopyCheck`]. The watches on the same connection have the ids 0 to 2.
-const CHECK_ID: u64 = 3;
-
-/// The revision at which the mode watch starts.
-const NEVER: u64 = i64::MAX as u64;
+/// The request id of a [`CopyCheck`]. The watch on the same connection has the id 0.
+const CHECK_ID: u64 = 1;
 
 /// An event that [`Follow`] reports.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -73,6 +69,8 @@ pub enum Event {
     Loaded(Update),
     /// The watch has reached a revision. The update is empty if no key has changed.
     Advanced(Update),
+    /// What the copy leaves out of the prefix. This may repeat the previous report.
+    Omitted(Omitted),
     /// The copy was dropped, for this reason. The next `Loaded` has all keys.
     Dropped(Error),
     /// Changes arrive, so the copy is current.
@@ -88,6 +86,8 @@ pub struct Follow {
     policy: Policy,
     /// Whether the machine fails if it can't load its first copy.
     may_fail: bool,
+    /// Whether the first copy may lack keys that the user may not read.
+    accepts_part: bool,
     copy: Option<PrefixCopy>,
     phase: FollowPhase,
     /// When the first of the lists was sent that have failed in a row.
@@ -108,8 +108,6 @@ enum FollowPhase {
 enum ListKind {
     Linearizable,
     Stale,
-    /// A linearizable list, after the node has denied the sentinel.
-    WithoutSentinel,
 }
 
 #[derive(Debug)]
@@ -123,13 +121,16 @@ struct Listing {
     revision: Option<u64>,
     /// Whether a page has covered keys outside raft mode. The list then has no revision.
     has_other_modes: bool,
+    omitted: Option<Omitted>,
 }
 
 #[derive(Debug)]
 struct Watching {
-    /// The sentinel, if there is one, then the mode watch, and then the watch of the keys.
     watches: Watches,
-    has_sentinel: bool,
+    /// Whether the user could read only a part of the prefix when the keys were listed.
+    is_partial: bool,
+    /// Whether the node of the current connection has said what the watch leaves out.
+    reports_omissions: bool,
     /// Whether the list was linearizable, and no outage has followed. The copy is then current as
     /// soon as the watch begins.
     is_fresh: bool,
@@ -144,7 +145,7 @@ struct Watching {
 enum CopyCheck {
     /// A scan for the node's checksum. Holds the request, and the checksum of the copy.
     Checksum(Box<Request>, u32),
-    /// The request of [`watch::has_reached`].
+    /// The request of [`watch::has_reached`], whose reply also shows the mode of the keys.
     Revision,
 }
 
@@ -155,6 +156,7 @@ impl Follow {
             prefix,
             policy,
             may_fail: false,
+            accepts_part: true,
             copy: None,
             phase: FollowPhase::Paused(now, ListKind::Linearizable),
             failing_since: None,
@@ -164,10 +166,11 @@ impl Follow {
     }
 
     /// Makes the machine fail if its first list is refused, or is not answered within the timeout.
+    /// Unless it `accepts_part`, it also fails if the user may read only a part of the prefix.
     /// After the first [`Event::Loaded`], the machine retries every error.
     #[must_use]
-    pub fn failing_at_start(self) -> Self {
-        Self { may_fail: true, ..self }
+    pub fn failing_at_start(self, accepts_part: bool) -> Self {
+        Self { may_fail: true, accepts_part, ..self }
     }
 
     fn emit(&mut self, event: Event) {
@@ -185,7 +188,7 @@ impl Follow {
         }
     }
 
-    /// Ends the watches by closing their connection, and lists the keys again at the time `at`.
+    /// Ends the watch by closing its connection, and lists the keys again at the time `at`.
     fn reload_at(&mut self, at: Time, kind: ListKind) {
         self.outputs.retain(|output| !matches!(output, Output::Send(..)));
         self.outputs.push_back(Output::Disconnect);
@@ -202,6 +205,7 @@ impl Follow {
             items: Vec::new(),
             revision: None,
             has_other_modes: false,
+            omitted: None,
         };
         self.send(None, listing.request.clone());
         self.phase = FollowPhase::Listing(Box::new(listing));
@@ -220,6 +224,12 @@ impl Follow {
         if listing.has_other_modes && self.may_fail {
             return Err(outside_raft_mode(&self.prefix));
         }
+        if let Some(omitted) = &reply.header.omitted {
+            if self.may_fail && !self.accepts_part {
+                omitted.refuse_forbidden(&Span::prefix(&self.prefix))?;
+            }
+            listing.omitted.get_or_insert_default().add_page(omitted);
+        }
         let revision = *listing.revision.get_or_insert(reply.header.revision.unwrap_or(0));
         listing.items.extend(reply.result.expect("a success has a result").items);
         if pages::go_on(&mut listing.request, line)? {
@@ -230,11 +240,16 @@ impl Follow {
         }
         let Listing { kind, has_other_modes, .. } = **listing;
         let items = std::mem::take(&mut listing.items);
+        let omitted = listing.omitted.take();
+        let is_partial = omitted.as_ref().is_some_and(|omitted| omitted.forbidden);
         let copy = self.copy.get_or_insert_default();
         let update = copy.replace(items, if has_other_modes { copy.revision() } else { revision });
         self.may_fail = false;
         self.failing_since = None;
         self.emit(Event::Loaded(update));
+        if let Some(omitted) = omitted {
+            self.emit(Event::Omitted(omitted));
+        }
         if has_other_modes {
             self.become_outdated(outside_raft_mode(&self.prefix));
             self.reload_at(now + COMPARE_INTERVAL, ListKind::Linearizable);
@@ -244,32 +259,21 @@ impl Follow {
             let message = "the cluster does not answer, so the keys are those of the local node";
             self.become_outdated(Failure::new(ErrorCode::NoQuorum, message).into());
         }
-        self.begin_watches(now, revision, kind);
+        self.begin_watch(now, revision, kind, is_partial);
         Ok(())
     }
 
-    fn begin_watches(&mut self, now: Time, revision: u64, kind: ListKind) {
-        let has_sentinel = kind != ListKind::WithoutSentinel;
-        let mut requests = Vec::new();
-        if has_sentinel {
-            // The empty prefix is not a key. Only a rule for all keys covers the last character.
-            let key = Key::try_from(self.prefix.as_str()).or_else(|_| Key::try_from("\u{10ffff}"));
-            requests.push(Request::Watch(Watch::new(Selection::Key(key.expect("it is a key")))));
-        }
-        let mut modes = Watch::new(Selection::Prefix(self.prefix.clone()));
-        modes.from = Some(NEVER);
-        requests.push(Request::Watch(modes));
+    fn begin_watch(&mut self, now: Time, revision: u64, kind: ListKind, is_partial: bool) {
         // Unlike `watch`, `watch_range` reports the version and the lease of each key.
         let mut keys = WatchRange::new(Span::prefix(&self.prefix));
         keys.from = Some(revision + 1);
         keys.progress = Some(PROGRESS);
-        requests.push(Request::WatchRange(keys));
         self.phase = FollowPhase::Watching(Box::new(Watching {
-            watches: Watches::new(now, requests, self.policy),
-            has_sentinel,
+            watches: Watches::new(now, vec![Request::WatchRange(keys)], self.policy),
+            is_partial,
+            reports_omissions: false,
             is_fresh: kind != ListKind::Stale,
             node_revision: revision,
-            // Compare once even with a sentinel: the rules may change before the sentinel begins.
             compare_at: Some(now + COMPARE_INTERVAL),
             check: None,
         }));
@@ -281,12 +285,7 @@ impl Follow {
         let is_transient = self.policy.may_pass(&error, Patience::Lasting);
         let mut next = ListKind::Linearizable;
         match &self.phase {
-            FollowPhase::Watching(watching) => {
-                if watching.has_sentinel && code == Some(ErrorCode::Denied) {
-                    self.reload_at(now, ListKind::WithoutSentinel);
-                    return Ok(());
-                }
-            }
+            FollowPhase::Watching(_) => {}
             FollowPhase::Listing(listing) => {
                 let since = *self.failing_since.get_or_insert(listing.sent_at);
                 let is_overdue = now.since(since) >= self.policy.timeout;
@@ -311,9 +310,10 @@ impl Follow {
         Ok(())
     }
 
-    /// Passes an input to the watches, if they run, and handles their outputs.
+    /// Passes an input to the watch, if it runs, and handles its outputs.
     fn drive_watches(
         &mut self,
+        now: Time,
         input: impl FnOnce(&mut Watches) -> Result<(), Error>,
     ) -> Result<(), Error> {
         let FollowPhase::Watching(watching) = &mut self.phase else { return Ok(()) };
@@ -322,11 +322,12 @@ impl Follow {
             && let Some(output) = watching.watches.output()
         {
             match output {
-                Output::Event(event) => self.on_watch_event(event)?,
+                Output::Event(event) => self.on_watch_event(now, event)?,
                 Output::Send(call, within) => self.outputs.push_back(Output::Send(call, within)),
                 Output::Disconnect => {
                     watching.check = None;
                     watching.is_fresh = false;
+                    watching.reports_omissions = false;
                     self.outputs.retain(|output| !matches!(output, Output::Send(..)));
                     self.outputs.push_back(Output::Disconnect);
                 }
@@ -335,36 +336,45 @@ impl Follow {
         Ok(())
     }
 
-    fn on_watch_event(&mut self, event: watch::Event) -> Result<(), Error> {
+    fn on_watch_event(&mut self, now: Time, event: watch::Event) -> Result<(), Error> {
         use watch::Event::{Begun, Behind, Changes, Interrupted, Progress, Responding, Silent};
         let (FollowPhase::Watching(watching), Some(copy)) = (&mut self.phase, &mut self.copy)
         else {
-            unreachable!("the watches run only after a list");
+            unreachable!("the watch runs only after a list");
         };
-        let modes = usize::from(watching.has_sentinel);
-        let keys = modes + 1;
         let node_revision = watching.node_revision;
         let mut update = None;
         match event {
-            Changes(watch, _) if watch == modes => return Err(outside_raft_mode(&self.prefix)),
-            Begun(_, begun) if !begun.state.is_empty() => {
+            watch::Event::Omitted(_, omitted) if omitted.other_modes => {
                 return Err(outside_raft_mode(&self.prefix));
             }
-            Changes(watch, changes) if watch == keys => update = copy.apply(changes)?,
-            Progress(watch, revision) if watch == keys => update = copy.advance(revision),
-            Begun(watch, _) if watch == keys && watching.is_fresh => self.become_current(),
-            Begun(_, begun) => watching.node_revision = begun.revision.unwrap_or(0),
-            Behind(watch, seen) if watch == keys && watching.check.is_none() => {
-                watching.check = Some(CopyCheck::Revision);
-                let selection = Selection::Prefix(self.prefix.clone());
-                self.send(Some(CHECK_ID), watch::has_reached(&selection, seen));
+            watch::Event::Omitted(_, omitted) => {
+                let is_change = std::mem::replace(&mut watching.reports_omissions, true);
+                let has_other_part = is_change && omitted.forbidden;
+                if has_other_part || omitted.forbidden != watching.is_partial {
+                    self.reload_at(now, ListKind::Linearizable);
+                } else {
+                    self.emit(Event::Omitted(omitted));
+                }
             }
+            Changes(_, changes) => update = copy.apply(changes)?,
+            Progress(_, revision) => update = copy.advance(revision),
+            Begun(_, begun) => {
+                watching.node_revision = begun.revision.unwrap_or(0);
+                if watching.is_partial || !watching.reports_omissions {
+                    watching.compare_at.get_or_insert(now + COMPARE_INTERVAL);
+                }
+                if watching.is_fresh {
+                    self.become_current();
+                }
+            }
+            Behind(_, seen) => self.check_revision(seen),
             Interrupted(error) => self.become_outdated(error),
             Silent => {
                 let message = "the node is down, or cut off from the cluster";
                 self.become_outdated(Failure::new(ErrorCode::NoQuorum, message).into());
             }
-            Changes(..) | Progress(..) | Behind(..) | Responding => {}
+            Responding => {}
         }
         if let Some(update) = update {
             let has_caught_up = update.revision >= node_revision;
@@ -374,6 +384,17 @@ impl Follow {
             }
         }
         Ok(())
+    }
+
+    /// Asks the node whether the cluster has reached `revision`, unless another check is in flight.
+    fn check_revision(&mut self, revision: u64) {
+        if let FollowPhase::Watching(watching) = &mut self.phase
+            && watching.check.is_none()
+        {
+            watching.check = Some(CopyCheck::Revision);
+            let selection = Selection::Prefix(self.prefix.clone());
+            self.send(Some(CHECK_ID), watch::has_reached(&selection, revision));
+        }
     }
 
     /// Requests the node's checksum of the keys at the copy's revision, if that is due.
@@ -396,22 +417,24 @@ impl Follow {
         let FollowPhase::Watching(watching) = &mut self.phase else { return Ok(()) };
         match watching.check.take() {
             None => {}
-            Some(CopyCheck::Revision) => {
-                // Any other error means that the node lags or is cut off.
-                if let Err(error) = decode::result::<IgnoredAny>(line)
-                    && error.code() == Some(ErrorCode::BadRequest)
-                {
-                    return Err(error);
+            Some(CopyCheck::Revision) => match decode::reply::<IgnoredAny>(line) {
+                Ok(reply) if reply.header.mode != Some(Mode::Raft) => {
+                    return Err(outside_raft_mode(&self.prefix));
                 }
-            }
+                Err(error) if error.code() == Some(ErrorCode::BadRequest) => return Err(error),
+                // Any other error means that the node lags or is cut off.
+                Ok(_) | Err(_) => {}
+            },
             Some(CopyCheck::Checksum(mut request, own)) => match copy::checksum_in(line) {
                 Ok(_) if pages::go_on(&mut request, line)? => {
                     watching.check = Some(CopyCheck::Checksum(request.clone(), own));
                     self.send(Some(CHECK_ID), *request);
                 }
-                Ok(theirs) if theirs == Some(own) => {
-                    watching.compare_at.take_if(|_| watching.has_sentinel);
+                Ok(theirs) if theirs == Some(own) && watching.reports_omissions => {
+                    watching.compare_at = None;
                 }
+                // Every node has reached revision 0, so this asks only for the mode.
+                Ok(theirs) if theirs == Some(own) => self.check_revision(0),
                 Err(error) if self.policy.may_pass(&error, Patience::Lasting) => {}
                 Ok(_) | Err(_) => self.reload_at(now, ListKind::Linearizable),
             },
@@ -436,7 +459,9 @@ impl Machine for Follow {
             FollowPhase::Watching(_) if pipeline::id_of(line) == Some(CHECK_ID) => {
                 self.on_check_reply(now, line)
             }
-            FollowPhase::Watching(_) => self.drive_watches(|watches| watches.on_line(now, line)),
+            FollowPhase::Watching(_) => {
+                self.drive_watches(now, |watches| watches.on_line(now, line))
+            }
         };
         outcome.or_else(|error| self.on_failure(now, error))
     }
@@ -444,7 +469,9 @@ impl Machine for Follow {
     fn on_error(&mut self, now: Time, error: Error) -> Result<(), Error> {
         let outcome = match self.phase {
             FollowPhase::Paused(..) | FollowPhase::Listing(_) => Err(error),
-            FollowPhase::Watching(_) => self.drive_watches(|watches| watches.on_error(now, error)),
+            FollowPhase::Watching(_) => {
+                self.drive_watches(now, |watches| watches.on_error(now, error))
+            }
         };
         outcome.or_else(|error| self.on_failure(now, error))
     }
@@ -460,7 +487,7 @@ impl Machine for Follow {
                 self.on_failure(now, timeout.into())?;
             }
             FollowPhase::Watching(_) => {
-                let outcome = self.drive_watches(|watches| watches.on_idle(now));
+                let outcome = self.drive_watches(now, |watches| watches.on_idle(now));
                 outcome.or_else(|error| self.on_failure(now, error))?;
                 self.compare_if_due(now);
             }

@@ -12,6 +12,7 @@ use crate::key::Key;
 use crate::modes::Mode;
 use crate::ops::failure::ErrorCode;
 use crate::ops::keys::{Range, Read, Selection};
+use crate::ops::omitted::Omitted;
 use crate::ops::reply::List;
 use crate::ops::request::{Call, Request};
 use crate::ops::scan::{Page, Scan};
@@ -119,6 +120,8 @@ impl<'a> NeighbourSearch<'a> {
             let [folder, after] = ["/", "0"].map(|suffix| format!("{prefix}{suffix}"));
             let own =
                 Range { start: Some(folder.clone()), end: Some(after.clone()), ..all.clone() };
+            // `None` if the daemon does not say what it leaves out.
+            let mut binary_count = Some(0);
             for range in [
                 Range { limit: Some(1), ..own },
                 Range { end: Some(folder.clone()), ..all.clone() },
@@ -128,10 +131,15 @@ impl<'a> NeighbourSearch<'a> {
                     self.add(key);
                     self.neighbour().is_some() || key.as_str().starts_with(&folder)
                 };
-                find_key(driver, range, is_enough).await?;
+                let (_, omitted) = find_key(driver, range, is_enough).await?;
+                binary_count = binary_count.zip(omitted).map(|(sum, omitted)| sum + omitted.binary);
             }
-            let scan = Scan::new(Span::prefix(prefix));
-            if self.neighbour().is_some() || !has_binary_key(driver, scan).await? {
+            let must_scan = match binary_count {
+                _ if self.neighbour().is_some() => false,
+                Some(count) => count > 0,
+                None => has_binary_key(driver, Scan::new(Span::prefix(prefix))).await?,
+            };
+            if !must_scan {
                 return Ok(());
             }
         }
@@ -169,33 +177,37 @@ pub async fn key_of_other_mode(
         let range = Range { prefix: prefix.clone(), read: Some(Read::Stale), ..bounds.clone() };
         let is_skipped = |key: &Key| span.has(key) && modes.mode_of(key.as_str()) == mode;
         match find_key(driver, range, is_skipped).await {
-            Ok(Some(key)) => return Ok(Some((key, mode))),
+            Ok((Some(key), _)) => return Ok(Some((key, mode))),
             Err(error) if error.code() != Some(ErrorCode::Denied) => return Err(error),
-            Ok(None) | Err(_) => {}
+            Ok((None, _)) | Err(_) => {}
         }
     }
     Ok(None)
 }
 
-/// Lists the keys of `range` until one `is_wanted`, and returns that key.
+/// Lists the keys of `range` until one `is_wanted`, and returns that key. Also returns what the
+/// node has left out of the range.
 async fn find_key(
     driver: &mut impl Driver,
     range: Range,
     mut is_wanted: impl FnMut(&Key) -> bool,
-) -> Result<Option<Key>, Error> {
+) -> Result<(Option<Key>, Option<Box<Omitted>>), Error> {
     let mut range = Range { keys_only: true, ..range };
+    let mut omitted = None;
     loop {
-        let List { items, next, .. } = call(driver, Request::List(range.clone())).await?;
+        let reply = decode::reply(&driver.send(Call::new(Request::List(range.clone()))).await?)?;
+        omitted = omitted.or(reply.header.omitted);
+        let List { items, next, .. } = reply.result.expect("a success has a result");
         let found = items.into_iter().map(|item| item.key).find(&mut is_wanted);
         match (found, next) {
             (None, Some(next)) => range.start = Some(next.to_string()),
-            (found, _) => return Ok(found),
+            (found, _) => return Ok((found, omitted)),
         }
     }
 }
 
-/// Whether the range of text keys that `scan` reads has a binary key, too. Only raft mode has such
-/// keys, and the other modes refuse the request.
+/// Finds out from a daemon of 0.8.0 whether the range of text keys that `scan` reads has a binary
+/// key, too. Only raft mode has such keys, and the other modes refuse the request.
 pub async fn has_binary_key(driver: &mut impl Driver, scan: Scan) -> Result<bool, Error> {
     // Callers have just read the text keys from the same node, so a stale read is recent enough.
     let count = Scan { count_only: true, read: Some(Read::Stale), ..scan };

@@ -84,6 +84,7 @@ impl Awaits {
 /// What the caller of [`Attempts`] must do next, after an attempt of a request was answered or has
 /// failed.
 #[derive(Debug, PartialEq)]
+#[expect(clippy::large_enum_variant, reason = "a box would cost each success an allocation")]
 pub enum Step<R> {
     /// The request has succeeded.
     Done(ReplyLine<R>),

@@ -25,6 +25,7 @@ use crate::ops::Id;
 use crate::ops::admin::Cancel;
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::keys::{Range, Read, Selection};
+use crate::ops::omitted::Omitted;
 use crate::ops::reply::ReplyLine;
 use crate::ops::request::{Call, Request};
 use crate::ops::watching::{WatchBegun, WatchLine};
@@ -46,6 +47,9 @@ pub const CONNECT_MAX: Duration = Duration::from_secs(1);
 pub enum Event {
     /// A node has accepted the watch with this index, for the first time or after a reconnection.
     Begun(usize, WatchBegun),
+    /// What the watch with this index leaves out of its range. It precedes each [`Event::Begun`],
+    /// and the first event after each change. A daemon of 0.8.0 does not report it.
+    Omitted(usize, Omitted),
     Changes(usize, Changes),
     /// The watch with this index has delivered all changes up to this revision.
     Progress(usize, u64),
@@ -265,6 +269,9 @@ impl Watches {
         };
         let watch =
             watch.filter(|index| *index < self.all.len()).ok_or_else(decode::contradictory)?;
+        if let Some(omitted) = reply.header.omitted {
+            self.emit(Event::Omitted(watch, *omitted));
+        }
         self.on_begun(now, watch, reply.result.expect("a success has a result"))?;
         if earlier == 0 {
             self.request_others(now);
@@ -355,6 +362,11 @@ impl Watches {
             if let Some(Id::Unsigned(id)) = id { usize::try_from(*id).ok() } else { Some(0) };
         let watch =
             watch.filter(|index| *index < self.all.len()).ok_or_else(decode::contradictory)?;
+        if let WatchLine::Events { omitted: Some(omitted), .. }
+        | WatchLine::Progress { omitted: Some(omitted), .. } = &line
+        {
+            self.emit(Event::Omitted(watch, Omitted::clone(omitted)));
+        }
         let position = &mut self.all[watch].1;
         match line {
             WatchLine::Events { events, revision, more, mode, .. } => {

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::identity::NodeName;
 use crate::ops::open_enum::KnownOrUnknown;
+use crate::ops::reason::Reason;
 use crate::sizes::MESSAGE_BYTES_MAX;
 use crate::time::Time;
 
@@ -190,6 +191,10 @@ pub struct Failure {
     /// retry with the same token fails too.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub fenced: bool,
+    /// The cause, if the error code has several: a member to promote is a voter, the cluster was
+    /// created in broadcast mode, or the user lacks `admin`. The gateway gets further values.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<Reason>,
     /// A one-line, human-readable description of the error.
     pub message: String,
     /// How long to wait before a retry, in milliseconds.
@@ -211,6 +216,7 @@ struct ReceivedFailure {
     context: Option<String>,
     floor: Option<NonZeroU64>,
     fenced: Option<bool>,
+    reason: Option<KnownOrUnknown<Reason>>,
     message: String,
     retry_after_ms: Option<u64>,
     hint: Option<Box<str>>,
@@ -225,12 +231,17 @@ impl From<ReceivedFailure> for Failure {
             context,
             floor,
             fenced,
+            reason,
             message,
             retry_after_ms,
             hint,
         } = received;
         // During a rolling upgrade, a daemon of 0.7.0 marks a lost fence only by its message.
         let fenced = fenced.unwrap_or(message == FENCED_MESSAGE);
+        let reason = match reason {
+            Some(reason) => reason.known(),
+            None => Reason::of_released_words(&message, hint.as_deref()),
+        };
         let (code, message) = match code {
             KnownOrUnknown::Known(code) => (code, message),
             KnownOrUnknown::Unknown(code) => (
@@ -239,7 +250,7 @@ impl From<ReceivedFailure> for Failure {
             ),
         };
         let applied = applied.map(|word| word.known().unwrap_or(Applied::Unknown));
-        Self { code, applied, acks, context, floor, fenced, message, retry_after_ms, hint }
+        Self { code, applied, acks, context, floor, fenced, reason, message, retry_after_ms, hint }
     }
 }
 
@@ -262,6 +273,7 @@ impl Failure {
             context: None,
             floor: None,
             fenced: false,
+            reason: None,
             message,
             retry_after_ms: None,
             hint: None,
@@ -276,6 +288,12 @@ impl Failure {
     /// Creates the failure of a write whose fencing token is not valid.
     pub fn fenced() -> Self {
         Self { fenced: true, ..Self::new(ErrorCode::ConditionFailed, FENCED_MESSAGE) }
+    }
+
+    /// Adds the cause, for programs.
+    #[must_use]
+    pub fn because(self, reason: Reason) -> Self {
+        Self { reason: Some(reason), ..self }
     }
 
     /// Adds advice on how the user can fix the failure.

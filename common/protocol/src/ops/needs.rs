@@ -8,6 +8,7 @@ use crate::key::Key;
 use crate::ops::etcd_auth::AuthQuestion;
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::keys::Selection;
+use crate::ops::reason::Reason;
 use crate::ops::request::Request;
 pub use crate::ops::request::need::Need;
 use crate::ops::urls::URLS_RIGHT;
@@ -74,13 +75,7 @@ impl Limited<'_> {
                 self.check_question(request, has(Right::Read) || has(Right::Write))?;
             }
             Need::Oneself if self.is_subject_of(request) => {}
-            Need::Oneself | Need::Admin => {
-                return Err(self.lacks(
-                    &format!("admin, which {} requires", request.name()),
-                    Right::Admin,
-                    "",
-                ));
-            }
+            Need::Oneself | Need::Admin => return Err(self.lacks_admin(request.name())),
         }
         // Also check that the user may read or write each key that the request accesses. For a
         // transaction, this covers both the `then` and the `else` branch.
@@ -95,14 +90,12 @@ impl Limited<'_> {
             Q::Identity | Q::Status => Ok(()),
             Q::Salt(_) | Q::Login { .. } | Q::Token(_) => {
                 uses_keys.then_some(()).ok_or_else(|| {
-                    self.lacks("read or write, which logins require", Right::Read, ANY_PREFIX)
+                    self.lacks("read or write, which logins require", "read,write", ANY_PREFIX)
                 })
             }
-            Q::Users | Q::Roles | Q::User(_) | Q::Role(_) => Err(self.lacks(
-                "admin, which reading etcd's users and roles requires",
-                Right::Admin,
-                "",
-            )),
+            Q::Users | Q::Roles | Q::User(_) | Q::Role(_) => {
+                Err(self.lacks_admin("reading etcd's users and roles"))
+            }
         }
     }
 
@@ -156,16 +149,26 @@ impl Limited<'_> {
     pub fn lacks(self, what: &str, rights: impl Display, prefix: &str) -> Failure {
         let kind = if self.user.is_role() { "this agent's" } else { "user" };
         let name = self.user.actor.user();
-        let who = shell::quoted(self.user.names.first().map_or(name, String::as_str));
-        let prefix = match prefix {
-            "" => String::new(),
-            _ if prefix.starts_with('-') => format!(" -- {}", shell::quoted(prefix)),
-            _ => format!(" {}", shell::quoted(prefix)),
-        };
-        let grant = format!("distdbctl access allow {who} {rights}{prefix}");
         Failure::new(ErrorCode::Denied, format!("{kind} {name} lacks the right {what}"))
-            .with_hint(format!("an administrator can grant it with {grant}"))
+            .with_hint(grant_hint(self.user.name(), rights, prefix))
     }
+
+    /// Returns the `denied` failure for `action`, which needs the permission `admin`.
+    fn lacks_admin(self, action: &str) -> Failure {
+        let what = format!("admin, which {action} requires");
+        self.lacks(&what, Right::Admin, "").because(Reason::NeedsAdmin)
+    }
+}
+
+/// Returns the hint with the command that grants `rights` for `prefix` to `who`.
+pub(super) fn grant_hint(who: &str, rights: impl Display, prefix: &str) -> String {
+    let who = shell::quoted(who);
+    let prefix = match prefix {
+        "" => String::new(),
+        _ if prefix.starts_with('-') => format!(" -- {}", shell::quoted(prefix)),
+        _ => format!(" {}", shell::quoted(prefix)),
+    };
+    format!("an administrator can grant it with distdbctl access allow {who} {rights}{prefix}")
 }
 
 impl Request {

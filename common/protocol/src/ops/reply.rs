@@ -27,6 +27,7 @@ use crate::ops::fault::Faults;
 use crate::ops::forming::{Initialized, SecretList};
 pub use crate::ops::item::Item;
 use crate::ops::metrics::Metrics;
+use crate::ops::omitted::Omitted;
 use crate::ops::open_enum::if_known;
 use crate::ops::placement::{PreferredZone, Pruned};
 use crate::ops::range_watch::Progressed;
@@ -98,12 +99,24 @@ pub struct Header {
     /// For a read: how fresh the returned state is.
     #[serde(default, deserialize_with = "if_known", skip_serializing_if = "Option::is_none")]
     pub served: Option<Served>,
+    /// For a prefix or range outside a transaction: the kinds of key that the answer has left out.
+    /// It is an empty object if there are none, and missing if the daemon is older than 0.9.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub omitted: Option<Box<Omitted>>,
 }
 
 impl Header {
     /// Creates the header for an answer that is not about keys.
     pub fn of(node: NodeName) -> Self {
-        Self { node, mode: None, term: None, revision: None, modes_revision: None, served: None }
+        Self {
+            node,
+            mode: None,
+            term: None,
+            revision: None,
+            modes_revision: None,
+            served: None,
+            omitted: None,
+        }
     }
 }
 

@@ -99,6 +99,20 @@ impl Span {
         self.encloses(first) && other.encloses(first)
     }
 
+    /// Returns whether `parts`, which are ranges in ascending order, leave no gap in this range.
+    #[doc(hidden)]
+    pub fn is_filled_by(&self, parts: &[Self]) -> bool {
+        let mut reached = self.start();
+        for (start, end) in parts.iter().filter_map(|part| part.bounds().ok()) {
+            match end {
+                _ if start > reached => break,
+                Some(end) => reached = reached.max(end),
+                None => return true,
+            }
+        }
+        !self.encloses(reached)
+    }
+
     /// Returns the smallest selection that covers this span: its single key, or the longest prefix
     /// that all keys of the range share. Access rules are checked against that key or prefix.
     pub fn cover(&self) -> Selection {

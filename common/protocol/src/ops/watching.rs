@@ -11,6 +11,7 @@ use crate::modes::Mode;
 use crate::ops::bytes::{Base64Bytes, TextBytes, escaped_bytes};
 use crate::ops::codec::JsonObjectWriter;
 use crate::ops::failure::Failure;
+use crate::ops::omitted::Omitted;
 use crate::ops::range_watch::{KeyMeta, RangeEvent};
 pub use crate::ops::watch_event::{EventKind, EventKinds, WatchEvent};
 use crate::ops::{Id, frame};
@@ -64,6 +65,9 @@ pub enum WatchLine {
         /// slowly, it gets only each key's newest value, with several keys in one line.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         mode: Option<Mode>,
+        /// What the watch leaves out from this line on, if that has changed.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        omitted: Option<Box<Omitted>>,
     },
     /// All changes up to this revision were delivered.
     Progress {
@@ -71,6 +75,9 @@ pub enum WatchLine {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         id: Option<Id>,
         progress: u64,
+        /// What the watch leaves out from this line on, if that has changed.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        omitted: Option<Box<Omitted>>,
     },
     /// The watch has ended.
     End {
@@ -326,7 +333,7 @@ impl Joined {
 impl WatchLine {
     /// Appends the line's JSON, without its newline.
     pub fn append_to(&self, line: &mut Vec<u8>) {
-        let Self::Events { id, events, revision, more, mode } = self else {
+        let Self::Events { id, events, revision, more, mode, omitted } = self else {
             serde_json::to_writer(line, self).expect("strings and numbers serialize");
             return;
         };
@@ -336,6 +343,7 @@ impl WatchLine {
             line.json("revision", "", revision);
             line.some("more", more.then_some(more));
             line.some("mode", mode.as_ref());
+            line.some("omitted", omitted.as_deref());
         });
     }
 }
@@ -369,7 +377,9 @@ mod tests {
             (Some(Id::Unsigned(3)), true, Some(Mode::Causal)),
             (Some(Id::Text("x\"y".into())), false, None),
         ] {
-            let line = WatchLine::Events { id, events: events.clone(), revision: 7, more, mode };
+            let omitted = more.then(Box::default);
+            let line =
+                WatchLine::Events { id, events: events.clone(), revision: 7, more, mode, omitted };
             let mut written = Vec::new();
             line.append_to(&mut written);
             assert_eq!(written, serde_json::to_vec(&line).expect("serializes"));

@@ -31,6 +31,7 @@ use distdb_protocol::ops::Id;
 use distdb_protocol::ops::cluster::Transferred;
 use distdb_protocol::ops::etcd_auth::EtcdUser;
 use distdb_protocol::ops::failure::{Applied, ErrorCode, Failure};
+use distdb_protocol::ops::reason::Reason;
 use distdb_protocol::ops::reply::{Reply, Served, Unlocked};
 use distdb_protocol::ops::request::Call;
 use distdb_protocol::time::Time;
@@ -331,6 +332,10 @@ impl ClientRequests {
             Answered::Pruned(pruned) => self.succeed(id, Reply::Pruned(pruned), out),
             Answered::LeaderZone(zone) => self.succeed(id, Reply::PreferredZone(zone), out),
             Answered::NotLeader => self.on_passed_back(id, out.replica()),
+            Answered::AlreadyVoter(message) => {
+                let failure = Failure::bad_request(message).because(Reason::AlreadyVoter);
+                self.fail_attempt(id, failure, out);
+            }
             Answered::Refused { code, applied, message, hint, retry_after_ms } => {
                 let applied = Some(applied);
                 let failure =

@@ -1,6 +1,7 @@
 //! The failures that several parts of raft mode return.
 
 use distdb_protocol::ops::failure::{Applied, ErrorCode, Failure};
+use distdb_protocol::ops::reason::Reason;
 
 /// How long a client is advised to wait before it retries a temporarily refused request.
 pub(super) const RETRY_AFTER_MS: u64 = 100;
@@ -33,4 +34,8 @@ pub fn awaits(prefix: &str, names: &[String]) -> Failure {
         format!("waiting for {names}: unreachable, and may hold keys with the prefix {prefix:?}");
     let hint = "start it, remove it from the cluster, or wait longer with --timeout";
     Failure::new(ErrorCode::NotReady, message).with_hint(hint).retry_after_ms(100)
+}
+
+pub(super) fn already_voter(member: &str) -> Failure {
+    Failure::bad_request(format!("{member} is already a voter")).because(Reason::AlreadyVoter)
 }

@@ -649,11 +649,12 @@ impl LeaderStepContext<'_> {
 
     /// Sends a request's outcome to the local client or the peer that is waiting for it.
     fn respond(&mut self, requester: LeaderRequestOrigin, outcome: Answered, when: SendTiming) {
+        let version = self.replica.raft().version();
         let out = &mut RaftResponder::new(self.replica, when, self.effects);
         match requester {
             LeaderRequestOrigin::Client(id) => self.clients.on_outcome(id, outcome, out),
             LeaderRequestOrigin::Peer { node, ask } => {
-                out.send(node, Message::Answer { ask, outcome });
+                out.send(node, Message::Answer { ask, outcome: outcome.for_version(version) });
             }
             LeaderRequestOrigin::Itself => {}
         }

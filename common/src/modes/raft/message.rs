@@ -9,6 +9,7 @@ use distdb_protocol::key::Key;
 use distdb_protocol::ops::cluster::{MemberChanged, Settings};
 use distdb_protocol::ops::failure::{Applied, ErrorCode, Failure};
 use distdb_protocol::ops::placement::{PreferredZone, Pruned};
+use distdb_protocol::ops::reason::Reason;
 use distdb_protocol::ops::request::Request;
 use distdb_protocol::term::{Index, NUMBER_MAX, Term};
 use distdb_store::kv::agents::AgentEnrolRequest;
@@ -180,12 +181,20 @@ pub enum Answered {
     Pruned(Pruned),
     /// The result of a `leader_zone` request: the zone in which the leader should preferably run.
     LeaderZone(PreferredZone),
+    /// A promotion is refused, with this message, because the member is a voter.
+    AlreadyVoter(String),
 }
+
+/// The cluster version from which all members can read [`Answered::AlreadyVoter`].
+const ALREADY_VOTER_VERSION: u32 = 7;
 
 impl Answered {
     /// Converts a failure to the form in which the leader sends it to the client's node.
     pub(super) fn refused(failure: Failure) -> Self {
-        let Failure { code, applied, message, hint, retry_after_ms, .. } = failure;
+        let Failure { code, applied, reason, message, hint, retry_after_ms, .. } = failure;
+        if reason == Some(Reason::AlreadyVoter) {
+            return Self::AlreadyVoter(message);
+        }
         Self::Refused {
             code,
             applied: applied.unwrap_or(Applied::No),
@@ -193,6 +202,16 @@ impl Answered {
             hint,
             retry_after_ms,
         }
+    }
+
+    /// Returns this answer in a form that every member of a cluster at `version` can read.
+    pub(super) fn for_version(self, version: u32) -> Self {
+        if version < ALREADY_VOTER_VERSION
+            && let Self::AlreadyVoter(message) = self
+        {
+            return Self::refused(Failure::bad_request(message));
+        }
+        self
     }
 }
 

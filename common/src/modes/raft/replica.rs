@@ -551,6 +551,7 @@ impl Replica {
             revision: Some(self.state.revision),
             modes_revision: None,
             served,
+            omitted: None,
         }
     }
 

@@ -142,7 +142,7 @@ pub(super) fn as_scan(state: &State, request: &Request) -> Option<Scan> {
     if let Request::List(list) = request {
         let mut scan =
             Scan::new(Span::bounded(&list.prefix, list.start.as_deref(), list.end.as_deref()));
-        scan.revision = list.at.map(|at| revision_of(state, at));
+        scan.revision = list.at.map(|at| state.revision_of(at));
         scan.limit = list.limit.unwrap_or(0);
         scan.visible = list.visible.clone();
         Some(scan)
@@ -163,22 +163,13 @@ pub(super) fn as_scan(state: &State, request: &Request) -> Option<Scan> {
 fn resolve_time(state: &State, scan: &Scan) -> Scan {
     let mut resolved = scan.clone();
     resolved.revision =
-        scan.at_ms.map(|ms| revision_of(state, Moment::UnixMs(ms))).or(scan.revision);
+        scan.at_ms.map(|ms| state.revision_of(Moment::UnixMs(ms))).or(scan.revision);
     resolved
 }
 
 /// Resolves a time or a revision to a revision. Fails if that is compacted or in the future.
 fn revision_at(state: &State, at: Moment) -> Result<u64, Failure> {
-    check_revision(state, revision_of(state, at))
-}
-
-fn revision_of(state: &State, at: Moment) -> u64 {
-    match at {
-        Moment::Revision(revision) => revision,
-        Moment::UnixMs(ms) => {
-            state.history.first_behind(ms).map_or(state.revision, |next| next - 1)
-        }
-    }
+    check_revision(state, state.revision_of(at))
 }
 
 fn check_revision(state: &State, revision: u64) -> Result<u64, Failure> {

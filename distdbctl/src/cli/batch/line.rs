@@ -6,6 +6,7 @@ use std::os::unix::ffi::OsStringExt;
 use distdb_protocol::client::pipeline::Asked;
 use distdb_protocol::ops::Id;
 use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::keys::{Conflicts, Diff};
 use distdb_protocol::ops::reply::ReplyLine;
 use distdb_protocol::ops::request::{Call, Request};
 use serde::{Deserialize, Serialize};
@@ -17,6 +18,7 @@ use crate::cmd::data::call;
 use crate::cmd::prepared_request::{PreparedRequest, ReplyDecoder, RequestPrecheck};
 use crate::cmd::printing::truncation;
 use crate::connect::client::decode;
+use crate::connect::omissions;
 use crate::error::CliError;
 use crate::error::exit::CliExitCode;
 use crate::flags::OutputFormat;
@@ -99,6 +101,17 @@ impl BatchReplyFormat {
     ) -> Result<CliExitCode, CliError> {
         let (exit, id) = match self {
             Self::Command(view, list) => {
+                if let Some(
+                    Request::Diff(Diff { prefix, .. })
+                    | Request::Conflicts(Conflicts { prefix, .. }),
+                ) = list.as_deref()
+                {
+                    omissions::note_forbidden(
+                        omissions::reported_in(reply).as_ref(),
+                        prefix,
+                        output,
+                    );
+                }
                 if list.is_some_and(|list| truncation::has_next_page(*list, reply)) {
                     let message = "the list is too long for a batch; run the command alone";
                     let error = Failure::new(ErrorCode::TooLarge, message);

@@ -12,7 +12,10 @@ use distdb_protocol::sizes::{LINE_BYTES_MAX, VALUE_BYTES_MAX};
 
 use crate::cli::args::CommandParser;
 use crate::cli::batch::line::{self, BatchReplyFormat, BatchRequest};
-use crate::cli::batch::prefix_checker::BatchPrefixChecker;
+use crate::cli::command_table::Command;
+use crate::cmd::data::get::GetArgs;
+use crate::cmd::data::list::ListArgs;
+use crate::connect::client::{CliNodeClient, clock_warning};
 use crate::cli::batch::words::ShellWords;
 use crate::connect::pipeline::{
     self, InvalidInputLine, PipelineInput, PipelineReadOutcome, PipelineRequestSource,
@@ -29,7 +32,9 @@ const COMMAND_BYTES_MAX: usize = 16 * VALUE_BYTES_MAX;
 pub(super) struct BatchScript {
     input: PipelineInput,
     reader: CommandParser,
-    checker: BatchPrefixChecker,
+    /// Sends the queries of a line's checks. It has a connection of its own, so it may not see the
+    /// effects of earlier lines.
+    checker: CliNodeClient,
     lines_read: u64,
     /// Whether the last command ended with CRLF.
     is_crlf: bool,
@@ -80,7 +85,7 @@ impl PipelineRequestSource for BatchScript {
 }
 
 impl BatchScript {
-    pub(super) fn new(input: PipelineInput, checker: BatchPrefixChecker) -> Self {
+    pub(super) fn new(input: PipelineInput, checker: CliNodeClient) -> Self {
         let reader = CommandParser::new();
         Self { input, reader, checker, lines_read: 0, is_crlf: false, open: None, deferred: None }
     }
@@ -88,7 +93,7 @@ impl BatchScript {
     /// Runs the precheck of `request`, if it has one, and yields the request or its refusal.
     fn checked(&mut self, request: BatchRequest) -> PipelineReadOutcome<BatchReplyFormat> {
         let BatchRequest { outgoing, format, precheck } = request;
-        match precheck.map_or(Ok(()), |check| check(&mut self.checker.client)) {
+        match precheck.map_or(Ok(()), |check| check(&mut self.checker)) {
             Ok(()) => PipelineReadOutcome::Request(outgoing, format),
             Err(error) => PipelineReadOutcome::Refused(InvalidInputLine {
                 error,
@@ -145,7 +150,7 @@ impl BatchScript {
                 if words.is_empty() {
                     return PipelineReadOutcome::Nothing;
                 }
-                let check = |command: &_| self.checker.check(command);
+                let check = |command: &_| warn_of_clock(&mut self.checker, command);
                 (line::command(&mut self.reader, check, words), is_end_ambiguous)
             }
         };
@@ -237,4 +242,13 @@ fn is_too_long(outgoing: &Asked) -> bool {
 
 fn at_line(line: u64, why: &str) -> CliError {
     Failure::bad_request(format!("line {line}: {why}")).into()
+}
+
+/// Warns of a wrong clock if `command` names a time.
+fn warn_of_clock(client: &mut CliNodeClient, command: &Command) {
+    if let Command::Get(GetArgs { when, .. }) | Command::List(ListArgs { when, .. }) = command
+        && when.at.is_some()
+    {
+        clock_warning::warn_once(client);
+    }
 }

@@ -9,10 +9,11 @@ use std::path::{Path, PathBuf};
 use clap::Args as ClapArgs;
 use distdb_protocol::client::prefix::{is_accidental, lacks_separator};
 use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::span::Span;
 
 use crate::cmd::prefix_update::{PrefixSnapshot, ValueWithLease};
 use crate::connect::client::CliNodeClient;
-use crate::connect::{binary_keys, readable};
+use crate::connect::omissions;
 use crate::error::CliError;
 use crate::error::exit::CliExitCode;
 use crate::flags::GlobalFlags;
@@ -80,13 +81,15 @@ pub(crate) fn apply(
     }
     let client = &mut CliNodeClient::new(globals)?;
     let now = PrefixSnapshot::read(client, &prefix, None)?;
+    let omitted = now.omitted.as_ref();
     if args.prune {
-        readable::require_readable(client, &prefix)?;
+        let span = Span::prefix(&prefix);
+        omissions::require_whole(client, omitted, &span)?;
+        if omissions::has_binary(client, omitted, &span, None)? {
+            output.note("binary keys stay as they are; list --binary shows them");
+        }
     } else {
-        readable::note_if_partly_hidden(client, &prefix, output);
-    }
-    if args.prune && binary_keys::has_any(client, &prefix, None)? {
-        output.note("binary keys stay as they are; list --binary shows them");
+        omissions::note_forbidden(omitted, &prefix, output);
     }
     let mut wanted = if args.prune { BTreeMap::new() } else { now.settings.clone() };
     for (key, value) in values {

@@ -4,15 +4,15 @@ use std::ffi::OsString;
 
 use clap::Args as ClapArgs;
 use distdb_protocol::ops::keys::{self, Moment};
+use distdb_protocol::ops::omitted::Omitted;
 use distdb_protocol::ops::reply;
 use distdb_protocol::ops::request::Request;
-use distdb_protocol::ops::span::Span;
 
 use crate::cmd::prefix_update::{self, PrefixSnapshot};
 use crate::cmd::prepared_request::PreparedRequest;
 use crate::cmd::printing::differences;
 use crate::connect::client::CliNodeClient;
-use crate::connect::{binary_keys, readable};
+use crate::connect::omissions;
 use crate::error::CliError;
 use crate::error::exit::CliExitCode;
 use crate::flags::GlobalFlags;
@@ -66,13 +66,12 @@ pub(crate) fn diff_any(
 ) -> Result<CliExitCode, CliError> {
     let prefix = operands::prefix(diff.prefix.as_deref())?;
     let client = &mut CliNodeClient::new(globals)?;
-    let exit = match diff.revisions() {
-        Some(_) => self::diff(diff)?.run(client, output)?,
+    let (exit, omitted) = match diff.revisions() {
+        Some(_) => self::diff(diff)?.run_listing(client, output)?,
         None => diff_times(client, diff, output)?,
     };
-    let moments = [Some(diff.from.moment), diff.to.as_ref().map(|to| to.moment)];
-    binary_keys::note_omitted(client, &Span::prefix(&prefix), &moments, output);
-    readable::note_if_partly_hidden(client, &prefix, output);
+    omissions::note_binary(omitted.as_ref(), output);
+    omissions::note_forbidden(omitted.as_ref(), &prefix, output);
     Ok(exit)
 }
 
@@ -82,12 +81,14 @@ fn diff_times(
     client: &mut CliNodeClient,
     diff: &DiffArgs,
     output: &mut CliOutputStreams,
-) -> Result<CliExitCode, CliError> {
+) -> Result<(CliExitCode, Option<Omitted>), CliError> {
     let prefix = operands::prefix(diff.prefix.as_deref())?;
     let before = PrefixSnapshot::read(client, &prefix, Some(diff.from.warned(output)))?;
     let after =
         PrefixSnapshot::read(client, &prefix, diff.to.as_ref().map(|to| to.warned(output)))?;
     let items: Vec<_> = prefix_update::differences(&before.settings, &after.settings).collect();
     let is_same = items.is_empty();
-    output.answer(&differences::listed(items)?.or(is_same, CliExitCode::NO))
+    let exit = output.answer(&differences::listed(items)?.or(is_same, CliExitCode::NO))?;
+    let both = before.omitted.into_iter().chain(after.omitted);
+    Ok((exit, both.max_by_key(|omitted| omitted.binary)))
 }

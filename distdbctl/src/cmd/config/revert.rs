@@ -20,7 +20,7 @@ use crate::cmd::prefix_update::{self, PrefixSnapshot, ValueWithLease};
 use crate::cmd::printing::{differences, items};
 use crate::cmd::ranges::{self, KeyScope, RangeFlags};
 use crate::connect::client::{CliNodeClient, decode};
-use crate::connect::readable;
+use crate::connect::omissions;
 use crate::error::exit::CliExitCode;
 use crate::error::{CliError, CliErrorCode};
 use crate::flags::GlobalFlags;
@@ -125,7 +125,7 @@ fn revert_prefix(
     if now.has_binary {
         output.escape_controls();
     }
-    readable::require_readable(client, prefix)?;
+    omissions::require_whole(client, now.omitted.as_ref(), &scope.span)?;
     if !scope.is_range {
         let keys = then.settings.keys().chain(now.settings.keys());
         let search = prefix_checks::search_neighbours(client, prefix.as_bytes(), None)?;

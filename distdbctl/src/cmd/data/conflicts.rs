@@ -13,7 +13,7 @@ use distdb_protocol::ops::{keys, reply};
 use crate::cmd::prepared_request::PreparedRequest;
 use crate::cmd::printing::{items, siblings};
 use crate::connect::client::CliNodeClient;
-use crate::connect::readable;
+use crate::connect::omissions;
 use crate::error::exit::CliExitCode;
 use crate::error::{CliError, LocalErrorCode};
 use crate::flags::arguments;
@@ -82,8 +82,7 @@ pub(crate) fn list(prefix: Option<&OsStr>) -> Result<PreparedRequest, CliError> 
 
 /// Runs a subcommand of `distdbctl conflicts` that was given on the command line.
 ///
-/// `distdbctl batch` bypasses this function, so a batch supports neither `resolve --take` nor the
-/// warning about keys that the user may not read.
+/// `distdbctl batch` bypasses this function, so a batch does not support `resolve --take`.
 pub(crate) fn run(
     client: &mut CliNodeClient,
     command: ConflictsCommand,
@@ -91,8 +90,12 @@ pub(crate) fn run(
 ) -> Result<CliExitCode, CliError> {
     match command {
         ConflictsCommand::List { prefix } => {
-            let exit = list(prefix.as_deref())?.run(client, output)?;
-            readable::note_if_partly_hidden(client, &operands::prefix(prefix.as_deref())?, output);
+            let (exit, omitted) = list(prefix.as_deref())?.run_listing(client, output)?;
+            omissions::note_forbidden(
+                omitted.as_ref(),
+                &operands::prefix(prefix.as_deref())?,
+                output,
+            );
             Ok(exit)
         }
         ConflictsCommand::Show { key } => show(&key)?.run(client, output),

@@ -16,9 +16,9 @@ use crate::cmd::prefix_checks;
 use crate::cmd::prepared_request::PreparedRequest;
 use crate::cmd::ranges::{self, RangeFlags};
 use crate::cmd::undo_warning::{self, BulkDeletion};
-use crate::connect::binary_keys::{self, BinaryKeysFlag};
+use crate::connect::binary_keys::BinaryKeysFlag;
 use crate::connect::client::CliNodeClient;
-use crate::connect::readable;
+use crate::connect::omissions;
 use crate::error::exit::CliExitCode;
 use crate::error::{CliError, CliErrorCode};
 use crate::operands::flags::{ConditionFlags, WriteFlags, check_acks, conditions};
@@ -162,21 +162,22 @@ fn delete_across_modes(
     if delete.takes_consensus() || !modes.modes.iter().any(|row| is_within(&row.prefix)) {
         return Err(refusal);
     }
-    readable::require_readable(client, prefix)?;
+    let span = Span::prefix(prefix);
     let range = Range { prefix: prefix.clone(), keys_only: true, ..Range::new() };
     let mut all = reply::Delete::default();
     let mut other = client.another();
-    client.pages(Request::List(range), |_, page: reply::List| {
-        for item in page.items {
-            let one = keys::Delete { selection: Selection::Key(item.key), ..delete.clone() };
-            let one: reply::Delete = other.call(&Request::Delete(one))?;
-            all.deleted += one.deleted;
-            all.written.revision = one.written.revision;
-        }
-        Ok(())
-    })?;
-    if binary_keys::has_any(client, prefix, None)? {
-        let rest = Request::DeleteRange(DeleteRange::new(Span::prefix(prefix)));
+    let omitted =
+        omissions::whole_pages(client, Request::List(range), &span, |_, page: reply::List| {
+            for item in page.items {
+                let one = keys::Delete { selection: Selection::Key(item.key), ..delete.clone() };
+                let one: reply::Delete = other.call(&Request::Delete(one))?;
+                all.deleted += one.deleted;
+                all.written.revision = one.written.revision;
+            }
+            Ok(())
+        })?;
+    if omissions::has_binary(client, omitted.as_ref(), &span, None)? {
+        let rest = Request::DeleteRange(DeleteRange::new(span));
         let RangeDeleted { deleted, revision, .. } = client.call(&rest)?;
         all.deleted += deleted;
         all.written.revision = revision;

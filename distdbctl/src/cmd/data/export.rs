@@ -15,13 +15,14 @@ use distdb_protocol::ops::keys::{self, Moment, Range, Read};
 use distdb_protocol::ops::locks::LeaseList;
 use distdb_protocol::ops::reply::{Get, Item, Leases, List};
 use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::span::Span;
 
 use crate::cmd::prefix_checks;
 use crate::cmd::prefix_update::modes;
 use crate::cmd::ranges::{KeyScope, RangeFlags};
 use crate::connect::binary_keys;
 use crate::connect::client::CliNodeClient;
-use crate::connect::readable;
+use crate::connect::omissions;
 use crate::error::exit::CliExitCode;
 use crate::error::{CliError, CliErrorCode};
 use crate::flags::FreshnessFlags;
@@ -77,7 +78,6 @@ pub(crate) fn export(
     }
     let scope = export.bounds.select(export.prefix.as_deref(), ALL_KEYS_HINT)?;
     let prefix = scope.prefix.clone();
-    readable::require_readable(client, &prefix)?;
     if !scope.is_range {
         prefix_checks::refuse_ambiguous(client, prefix.as_bytes(), read)?;
     }
@@ -94,8 +94,6 @@ pub(crate) fn export(
         }
         Ok(())
     })?;
-    // Check again, because the access rules may have changed during the export.
-    readable::require_readable(client, &prefix)?;
     refuse_nothing(&scope, lines)?;
     output.json(&ExportTrailer { end: true, lines })?;
     if let Some(why) = why_inconsistent {
@@ -124,30 +122,33 @@ fn read_all(
     range: Range,
     mut take: impl FnMut(Vec<Item>) -> Result<(), CliError>,
 ) -> Result<Option<&'static str>, CliError> {
-    let prefix = range.prefix.clone();
+    let span = Span::bounded(&range.prefix, range.start.as_deref(), range.end.as_deref());
     let mut spans_revisions = false;
     let mut revision = None;
-    client.pages(Request::List(range), |header, page: List| {
-        spans_revisions |= page.more && header.mode != Some(Mode::Raft);
-        revision = revision.or(header.term.and(header.revision));
-        take(page.items)
-    })?;
+    let omitted =
+        omissions::whole_pages(client, Request::List(range), &span, |header, page: List| {
+            spans_revisions |= page.more && header.mode != Some(Mode::Raft);
+            revision = revision.or(header.term.and(header.revision));
+            take(page.items)
+        })?;
     let why_inconsistent = spans_revisions.then_some("some keys are in causal or broadcast mode");
     let Some(at) = revision.map(Moment::Revision) else { return Ok(why_inconsistent) };
-    let (has_binary, at) = match binary_keys::has_any(client, &prefix, Some(at)) {
-        // A `list` omits binary keys, so they need this second read. But the revision of the `list`
-        // has been compacted in the meantime. Read the current binary keys instead.
-        Err(CliError { floor: Some(_), .. }) => {
-            (binary_keys::has_any(client, &prefix, None)?, None)
-        }
-        outcome => (outcome?, Some(at)),
-    };
-    if !has_binary {
+    if !omissions::has_binary(client, omitted.as_ref(), &span, Some(at))? {
         return Ok(why_inconsistent);
     }
-    binary_keys::pages(client, &prefix, at, take)?;
-    Ok(why_inconsistent
-        .or(at.is_none().then_some("history was compacted, so its binary keys are newer")))
+    let mut has_begun = false;
+    let outcome = binary_keys::pages(client, &span, Some(at), |items| {
+        has_begun = true;
+        take(items)
+    });
+    match outcome {
+        // The revision of the `list` has been compacted in the meantime.
+        Err(CliError { floor: Some(_), .. }) if !has_begun => {
+            binary_keys::pages(client, &span, None, take)?;
+            Ok(why_inconsistent.or(Some("history was compacted, so its binary keys are newer")))
+        }
+        outcome => outcome.map(|()| why_inconsistent),
+    }
 }
 
 /// Exports the keys as a .env file. That format has no end marker, so nothing is printed until all
@@ -159,15 +160,15 @@ fn export_variables(
     output: &mut CliOutputStreams,
 ) -> Result<CliExitCode, CliError> {
     let prefix = range.prefix.clone();
-    readable::require_readable(client, &prefix)?;
+    let span = Span::prefix(&prefix);
     let mut values = BTreeMap::new();
-    client.pages(Request::List(range), |_, page: List| {
+    let omitted = omissions::whole_pages(client, Request::List(range), &span, |_, page: List| {
         for item in page.items {
             values.insert(item.key.clone(), answer::of(&item)?);
         }
         Ok(())
     })?;
-    binary_keys::refuse_as_variables(client, &prefix)?;
+    omissions::refuse_binary_variables(client, omitted.as_ref(), &prefix)?;
     let text = naming.to_file(&prefix, &values)?;
     output.bytes(text.as_bytes()).map(|()| CliExitCode::DONE)
 }

@@ -16,6 +16,7 @@ use crate::cmd::printing::items::listed;
 use crate::cmd::ranges::SortBy;
 use crate::connect::binary_keys::{self, BinaryKeysFlag};
 use crate::connect::client::CliNodeClient;
+use crate::connect::omissions;
 use crate::error::CliError;
 use crate::error::exit::CliExitCode;
 use crate::flags::arguments;
@@ -135,8 +136,8 @@ pub(crate) fn list_any(
 ) -> Result<CliExitCode, CliError> {
     let prepared = self::list(list)?;
     let client = &mut CliNodeClient::new(globals)?;
-    let exit = prepared.run(client, output)?;
+    let (exit, omitted) = prepared.run_listing(client, output)?;
     output.flush()?;
-    binary_keys::note_omitted(client, &list.span()?, &[list.when.moment()], output);
+    omissions::note_binary(omitted.as_ref(), output);
     Ok(exit)
 }

@@ -26,7 +26,6 @@ use crate::cmd::data::watch::delivery::{WatchChangeBatch, WatchChangeConsumer};
 use crate::cmd::data::watch::flags::{WatchArgs, WatchExecGranularity};
 use crate::cmd::data::watch::initial_state::InitialWatchKeysPager;
 use crate::cmd::data::watch::stream::{ResumingWatch, WatchStreamItem};
-use crate::connect::binary_keys;
 use crate::connect::client::{CliNodeClient, Deadline};
 use crate::error::exit::CliExitCode;
 use crate::error::{CliError, CliErrorCode};
@@ -56,7 +55,6 @@ pub(crate) fn watch(
         Some(handled) => Some(handled + 1),
         None => watch.from,
     };
-    let range = span.clone().unwrap_or_else(|| selection.clone().into());
     let spec = WatchRequestSpec::new(selection, span, watch);
     if let Some(handled) = cursor.as_ref().and_then(WatchCursorFile::position) {
         let deadline = client.deadline();
@@ -73,20 +71,13 @@ pub(crate) fn watch(
         }
         consumer.is_indivisible = false;
     }
-    // Without `--binary`, the watch omits binary keys, so warn the user if the range has any. The
-    // watch occupies `client`, so counting them takes a second connection. Skip that with `--host`,
-    // where each connection costs another ssh login.
-    let other = globals.host.is_none().then(|| client.another());
-    let (mut stream, begun) = ResumingWatch::begin(client, spec, from)?;
+    let (mut stream, begun) = ResumingWatch::begin(client, spec, from, output)?;
     if let Some(cursor) = &mut cursor {
         let last = cursor.last().cloned();
         stream.pass_over(last.clone());
         // Write the starting revision to the cursor file now. If the process is restarted before it
         // has handled any change, it then resumes from here and misses nothing.
         cursor.advance(stream.delivered_revision(), last)?;
-    }
-    if let Some(mut other) = other.filter(|_| begun.mode.is_none()) {
-        binary_keys::note_omitted(&mut other, &range, &[None], output);
     }
     if let Some(how) = stream::current_values_note(&begun.state).filter(|_| !watch.initial) {
         output.note(&format!("starting {how}"));

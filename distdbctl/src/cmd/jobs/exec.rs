@@ -14,7 +14,6 @@ use nix::sys::signal::Signal;
 
 use crate::cmd::jobs::exec::command::RestartableCommand;
 use crate::cmd::jobs::exec::updates::ExecKeyUpdateReceiver;
-use crate::connect::binary_keys;
 use crate::connect::client::CliNodeClient;
 use crate::error::CliError;
 use crate::error::exit::CliExitCode;
@@ -88,7 +87,7 @@ pub(crate) fn exec(
     }
     let connect = if args.rollout.is_some() { CliNodeClient::lasting } else { CliNodeClient::new };
     let mut snapshot = updates::read(connect(globals)?, &prefix, args.first_read)?;
-    binary_keys::refuse_as_variables(snapshot.client(), &prefix)?;
+    snapshot.refuse_binary_variables(&prefix)?;
     if let Some(name) = &args.rollout {
         return rollout::run(globals, args, name, &prefix, snapshot, output);
     }

@@ -47,7 +47,7 @@ pub(crate) struct KeyFollower {
     watched: Vec<Selection>,
     /// Whether access rules may hide keys from this user.
     is_limited: bool,
-    /// Whether a watch will fail if the user loses the permission to read a cached key. Without
+    /// Whether a watch will say so if the user loses the permission to read a cached key. Without
     /// that guarantee, the node could silently hide changes, leaving the cache stale. So if this is
     /// `false`, all keys are read from the node.
     notices_denials: bool,
@@ -224,8 +224,8 @@ impl KeyFollower {
             return KeySource::Majority;
         }
         // Trust the watch events only if the user may still read the keys. Suppose a permission was
-        // just revoked. The node hides changes at once, but may end the watch only after answering
-        // the `progress` call above. So call `progress` again: it fails once a watch has ended.
+        // just revoked. The node hides changes at once, but may say so only after answering the
+        // `progress` call above. So call `progress` again, whose answer follows that message.
         let is_permitted = self.notices_denials && (!self.is_limited || self.progress().is_some());
         if is_permitted && self.log.continues(revision) {
             return KeySource::Changes { reached: progress.revision };

@@ -16,6 +16,8 @@ pub(crate) struct KeyCopy {
     pub(crate) revision: Option<u64>,
     pub(crate) selections: BTreeSet<Selection>,
     pub(crate) values: BTreeMap<Key, Vec<u8>>,
+    /// Whether a prefix was read from a daemon of 0.8.0, which does not say what it leaves out.
+    pub(crate) is_unreported: bool,
 }
 
 impl KeyCopy {

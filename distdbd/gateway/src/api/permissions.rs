@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use distdb_protocol::client::Error;
 use distdb_protocol::ops::etcd_auth::{AuthFacts, AuthQuery, AuthQuestion};
+use distdb_protocol::ops::failure::ErrorCode;
 use distdb_protocol::ops::keys::Read;
+use distdb_protocol::ops::reason::Reason;
 use distdb_protocol::ops::request::Request;
 
 use crate::node::{CallContext, NodeHandle, TIMEOUT};
-use crate::status::advice_on_denial;
 
 /// How often a background task checks that the gateway's Unix user still has permission to use
 /// keys. Health probes make the same check on their own.
@@ -22,8 +23,13 @@ pub(crate) async fn check_any(context: &CallContext) -> Result<(), String> {
     // Send a dummy query, to see whether the daemon denies it. The daemon does so only if the
     // gateway's Unix user has no permission for any key at all. Any other outcome passes the check.
     let outcome = query_locally(context, AuthQuestion::Token(String::new())).await;
-    let advice = outcome.err().and_then(|error| advice_on_denial(&error));
-    advice.map_or(Ok(()), |advice| Err(format!("the gateway's user may use no key: {advice}")))
+    match outcome {
+        Err(error) if matches!(error.reason(), Some(Reason::EtcdAuth(_))) => Ok(()),
+        Err(error) if error.code() == Some(ErrorCode::Denied) => {
+            Err(format!("the gateway's user may use no key: {error}"))
+        }
+        Ok(_) | Err(_) => Ok(()),
+    }
 }
 
 /// Runs [`check_any`] periodically, and logs when it begins to fail and when it passes again.

@@ -143,7 +143,8 @@ mod tests {
         let events: Events = serde_json::from_str(&format!("[{event}]")).expect("JSON");
         let id = Some(Id::Unsigned(id));
         let mut bytes = Vec::new();
-        let line = WatchLine::Events { id, events, revision: 2, more: false, mode: None };
+        let line =
+            WatchLine::Events { id, events, revision: 2, more: false, mode: None, omitted: None };
         frame::append(&mut bytes, |bytes| line.append_to(bytes));
         bytes
     }

@@ -39,7 +39,7 @@ from ._errors import (
 )
 from ._native import VERSION as __version__
 from ._native import Compare, Op
-from ._results import Changes, Entries, Entry, Event, Leader, TooLong, TxnResult
+from ._results import Changes, Entries, Entry, Event, Leader, Omitted, TooLong, TxnResult
 
 __all__ = [
     "AlreadyDone",
@@ -65,6 +65,7 @@ __all__ = [
     "LeaseLost",
     "Lock",
     "Observer",
+    "Omitted",
     "Op",
     "Queue",
     "Registration",

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar
 
 from . import _native
 from ._errors import Error
-from ._results import Entries, Entry, Event
+from ._results import Entries, Entry, Event, Omitted
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -90,6 +90,11 @@ class Watch(Stream[Event]):
     def is_current(self) -> bool:
         """Returns False while changes may be delayed, because the node is down or cut off."""
         return self._native.is_current()
+
+    @property
+    def omitted(self) -> Omitted | None:
+        """The kinds of key that the watch leaves out. None for one key, or a daemon of 0.8.0."""
+        return self._native.omitted()
 
 
 class Follower(Wrapper[_native.Follower], Mapping[str, Entry]):

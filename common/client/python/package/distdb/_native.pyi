@@ -10,7 +10,7 @@ from typing_extensions import TypeAlias
 
 from ._base import Leased
 from ._errors import Error
-from ._results import Changes, Entries, Entry, Event, Leader, TxnResult
+from ._results import Changes, Entries, Entry, Event, Leader, Omitted, TxnResult
 
 __all__ = [
     "VERSION",
@@ -93,6 +93,7 @@ class Client:
         keys_only: bool = False,
         at: int | None = None,
         stale: bool = False,
+        partial: bool = False,
     ) -> Task[Entries]: ...
     def txn(
         self,
@@ -110,8 +111,9 @@ class Client:
         between: tuple[str, str] | None = None,
         start: int | None = None,
         previous: bool = False,
+        partial: bool = False,
     ) -> Task[Stream[Event]]: ...
-    def follow(self, prefix: str) -> Task[Follower]: ...
+    def follow(self, prefix: str, *, partial: bool = False) -> Task[Follower]: ...
     def lease(self, ttl: float = 10.0) -> Task[Guard]: ...
     def lock(
         self,
@@ -142,6 +144,7 @@ class Stream(Generic[_T_co]):
     def next(self, timeout: float | None) -> Task[_T_co]: ...
     def next_changes(self, timeout: float | None) -> Task[Changes]: ...
     def is_current(self) -> bool: ...
+    def omitted(self) -> Omitted | None: ...
     def close(self) -> None: ...
 
 @final

@@ -30,18 +30,37 @@ class Entry:
         return self.value.decode()
 
 
+@dataclass(frozen=True)
+class Omitted:
+    """The kinds of key that a list, a watch or a follower leaves out."""
+
+    forbidden: bool = False
+    """Whether the user may read only a part of the keys, even if the rest has none."""
+    binary: int = 0
+    """The number of keys that are not text. This package does not return such keys."""
+    other_modes: bool = False
+    """Whether the read sees only raft mode, and a part of its range is in another mode."""
+
+
 class Entries(list[Entry]):
     """A list of entries, with the `revision` at which they were read.
 
     `more` is true if the answer to a transaction had no room for all keys of the range.
+    `omitted` says which kinds of key are left out. It is None in a transaction, and if the daemon
+    is of 0.8.0.
     """
 
     def __init__(
-        self, entries: Iterable[Entry] = (), revision: int = 0, more: bool = False
+        self,
+        entries: Iterable[Entry] = (),
+        revision: int = 0,
+        more: bool = False,
+        omitted: Omitted | None = None,
     ) -> None:
         super().__init__(entries)
         self.revision = revision
         self.more = more
+        self.omitted = omitted
 
 
 @dataclass(frozen=True)

@@ -7,14 +7,15 @@ use serde_json::{Value as Json, json};
 
 use super::*;
 use crate::client::ErrorKind;
+use crate::key::Key;
 use crate::ops::scan::Page;
 
 #[test]
-fn a_list_is_followed_by_watches_from_its_revision() {
+fn a_list_is_followed_by_a_watch_from_its_revision() {
     let mut script = Script::new(follow());
     script.line(page(7, &[("p/a", 3)]));
     assert!(script.keys.contains_key("p/a") && !script.is_current);
-    script.confirm_watches(7);
+    script.confirm_watch(7);
     let Request::WatchRange(watch) = &script.last().request else { panic!("no range watch") };
     assert_eq!((watch.from, script.is_current), (Some(8), true));
     script.line(put("p/b", 8));
@@ -31,9 +32,9 @@ fn only_the_first_copy_may_be_stale() {
     script.line(refusal("no_leader"));
     assert_eq!(script.read_of_list(), Some(Read::Stale));
     script.line(page(7, &[("p/a", 3)]));
-    script.confirm_watches(7);
+    script.confirm_watch(7);
     assert!(script.keys.contains_key("p/a") && !script.is_current);
-    script.line(json!({ "id": 2, "progress": 7 }));
+    script.line(json!({ "id": 0, "progress": 7 }));
     assert!(script.is_current);
     script.line(ended("compacted"));
     for _ in 0..20 {
@@ -47,9 +48,9 @@ fn only_the_first_copy_may_be_stale() {
 #[test]
 fn a_start_fails_only_if_that_was_asked_for() {
     let denied = refusal("denied").to_string();
-    let mut strict = Script::new(follow().failing_at_start());
+    let mut strict = Script::new(follow().failing_at_start(false));
     assert!(strict.follow.on_line(at(0), denied.as_bytes()).is_err());
-    let mut strict = Script::new(follow().failing_at_start());
+    let mut strict = Script::new(follow().failing_at_start(false));
     let absent = Error::new(ErrorKind::NoDaemon, "no daemon");
     assert_eq!(strict.follow.on_error(at(0), absent.clone()), Ok(()));
     strict.wait(2_000);
@@ -61,7 +62,7 @@ fn a_start_fails_only_if_that_was_asked_for() {
 fn keys_outside_raft_mode_are_refused() {
     let mut line = page(7, &[]);
     line["header"]["mode"] = json!("causal");
-    let mut script = Script::new(follow().failing_at_start());
+    let mut script = Script::new(follow().failing_at_start(false));
     let error = script.follow.on_line(at(0), line.to_string().as_bytes()).unwrap_err();
     assert_eq!(error.code(), Some(ErrorCode::ModeMismatch));
 }
@@ -69,7 +70,7 @@ fn keys_outside_raft_mode_are_refused() {
 #[test]
 fn while_keys_are_outside_raft_mode_the_copy_is_polled_and_not_current() {
     let mut script = Script::following(&[("p/a", 3)]);
-    script.line(json!({ "id": 1, "events": [], "revision": 0, "mode": "causal" }));
+    script.line(notice(json!({ "other_modes": true })));
     assert!(script.keys.len() == 1 && !script.is_current);
     script.wait(300);
     let mut mixed = page(2, &[("p/a", 3), ("p/causal/b", 1)]);
@@ -80,7 +81,7 @@ fn while_keys_are_outside_raft_mode_the_copy_is_polled_and_not_current() {
     assert!(!script.is_current);
     script.wait(1_000);
     script.line(page(9, &[("p/a", 3)]));
-    script.confirm_watches(9);
+    script.confirm_watch(9);
     assert!(script.keys.len() == 1 && script.is_current);
 }
 
@@ -89,10 +90,7 @@ fn keys_that_have_left_raft_mode_during_an_outage_are_noticed() {
     let mut script = Script::following(&[("p/a", 3)]);
     script.follow.on_error(at(0), Error::new(ErrorKind::Disconnected, "closed")).unwrap();
     script.wait(200);
-    script.line(begun(0, 8));
-    let mut widened = begun(1, 8);
-    widened["result"]["state"] = json!(["broadcast"]);
-    script.line(widened);
+    script.line(begun(8, json!({ "other_modes": true })));
     script.wait(300);
     assert_eq!((script.lists(), script.is_current), (2, false));
 }
@@ -102,7 +100,7 @@ fn after_an_outage_the_copy_is_current_only_once_it_has_caught_up() {
     let mut script = Script::following(&[("p/a", 3)]);
     script.follow.on_error(at(0), Error::new(ErrorKind::Disconnected, "closed")).unwrap();
     script.wait(200);
-    script.confirm_watches(9);
+    script.confirm_watch(9);
     script.line(put("p/a", 8));
     assert!(!script.is_current);
     script.line(put("p/a", 9));
@@ -114,7 +112,7 @@ fn after_an_outage_the_copy_is_current_only_once_it_has_caught_up() {
 fn a_node_that_is_behind_causes_a_list_only_if_the_revision_never_existed() {
     for (code, lists) in [("behind", 1), ("bad_request", 2)] {
         let mut script = Script::following(&[]);
-        script.line(json!({ "id": 2, "progress": 5 }));
+        script.line(json!({ "id": 0, "progress": 5 }));
         assert_eq!(script.revision, 7);
         let mut reply = refusal(code);
         reply["id"] = json!(CHECK_ID);
@@ -125,30 +123,68 @@ fn a_node_that_is_behind_causes_a_list_only_if_the_revision_never_existed() {
 }
 
 #[test]
-fn a_user_who_may_read_only_some_keys_compares_checksums() {
-    let mut script = Script::following(&[("p/a", 3), ("p/b", 4)]);
-    script.line(ended("denied"));
-    script.line(page(7, &[("p/a", 3)]));
-    script.line(begun(0, 7));
-    script.line(begun(1, 7));
-    assert_eq!(script.keys.len(), 1);
-    for _ in 0..2 {
-        script.answer_comparison(1, &[("p/a", 3)]);
-        assert_eq!(script.lists(), 2);
+fn a_start_with_forbidden_keys_fails_unless_a_part_is_accepted() {
+    let line = partial_page(&[("p/a", 3)]).to_string();
+    let mut strict = Script::new(follow().failing_at_start(false));
+    let error = strict.follow.on_line(at(0), line.as_bytes()).unwrap_err();
+    assert_eq!(error.code(), Some(ErrorCode::Denied));
+    let mut lenient = Script::new(follow().failing_at_start(true));
+    assert_eq!(lenient.follow.on_line(at(0), line.as_bytes()), Ok(()));
+}
+
+#[test]
+fn each_change_of_the_readable_keys_causes_a_list() {
+    let mut script = Script::new(follow().failing_at_start(false));
+    script.line(page(7, &[("p/a", 3), ("p/b", 4)]));
+    script.confirm_watch(7);
+    for (lists, key) in [(2, "p/a"), (3, "p/b")] {
+        script.line(notice(json!({ "forbidden": true })));
+        script.line(partial_page(&[(key, 3)]));
+        script.line(begun(7, json!({ "forbidden": true })));
+        assert_eq!((script.lists(), script.keys.len(), script.is_current), (lists, 1, true));
     }
-    script.answer_comparison(1, &[("p/a", 3), ("p/c", 5)]);
-    assert_eq!(script.lists(), 3);
+    script.line(notice(json!({})));
+    assert_eq!(script.lists(), 4);
     script.line(refusal("denied"));
     assert!(script.keys.is_empty() && !script.is_current);
 }
 
 #[test]
-fn with_a_sentinel_it_compares_only_once() {
+fn a_user_who_may_read_a_part_compares_again_after_an_outage() {
+    let mut script = Script::new(follow());
+    script.line(partial_page(&[("p/a", 3)]));
+    script.line(begun(7, json!({ "forbidden": true })));
+    script.answer_comparison(&[("p/a", 3)]);
+    script.follow.on_error(at(4_000), Error::new(ErrorKind::Disconnected, "closed")).unwrap();
+    script.wait(200);
+    script.line(begun(7, json!({ "forbidden": true })));
+    assert_eq!(script.lists(), 1);
+    script.answer_comparison(&[("p/a", 3), ("p/c", 5)]);
+    assert_eq!(script.lists(), 2);
+}
+
+#[test]
+fn it_needs_one_list_one_watch_and_one_comparison() {
     let mut script = Script::following(&[("p/a", 3)]);
-    script.answer_comparison(2, &[("p/a", 3)]);
-    let sent = script.sent.len();
-    script.stay_idle(2, 20);
-    assert_eq!((script.sent.len(), script.is_current), (sent, true));
+    script.answer_comparison(&[("p/a", 3)]);
+    script.line(notice(json!({ "binary": 1 })));
+    script.stay_idle(20);
+    assert_eq!((script.sent.len(), script.is_current), (3, true));
+}
+
+#[test]
+fn a_daemon_that_reports_no_omissions_is_polled_for_the_checksum_and_the_mode() {
+    let mut script = Script::new(follow());
+    script.line(page(7, &[("p/a", 3)]));
+    script.line(begun(7, Json::Null));
+    for (mode, is_current) in [("raft", true), ("causal", false)] {
+        script.answer_comparison(&[("p/a", 3)]);
+        let mut reply = page(7, &[]);
+        reply["id"] = json!(CHECK_ID);
+        reply["header"]["mode"] = json!(mode);
+        script.line(reply);
+        assert_eq!(script.is_current, is_current, "{mode}");
+    }
 }
 
 proptest! {
@@ -164,7 +200,7 @@ proptest! {
             prop_assert!(!script.is_current);
             script.wait(300);
             script.line(page(7, &list));
-            script.confirm_watches(7);
+            script.confirm_watch(7);
             prop_assert_eq!(script.keys.values().cloned().collect::<Vec<_>>(), items(&list));
         }
     }
@@ -193,7 +229,7 @@ impl Script {
     fn following(keys: &[(&str, u64)]) -> Self {
         let mut script = Self::new(follow());
         script.line(page(7, keys));
-        script.confirm_watches(7);
+        script.confirm_watch(7);
         script
     }
 
@@ -208,7 +244,7 @@ impl Script {
         while let Some(output) = self.follow.output() {
             match output {
                 Output::Send(call, _) => self.sent.push(*call),
-                Output::Disconnect => {}
+                Output::Disconnect | Output::Event(Event::Omitted(_)) => {}
                 Output::Event(Event::Loaded(update) | Event::Advanced(update)) => {
                     self.apply(update);
                 }
@@ -227,22 +263,20 @@ impl Script {
         }
     }
 
-    fn confirm_watches(&mut self, revision: u64) {
-        for watch in 0..3 {
-            self.line(begun(watch, revision));
-        }
+    fn confirm_watch(&mut self, revision: u64) {
+        self.line(begun(revision, json!({})));
     }
 
-    /// Lets time pass, with a progress notification each second for the watch with the id `watch`.
-    fn stay_idle(&mut self, watch: u64, seconds: u64) {
+    /// Lets time pass, with a progress notification each second.
+    fn stay_idle(&mut self, seconds: u64) {
         for _ in 0..seconds {
             self.wait(1_000);
-            self.line(json!({ "id": watch, "progress": 7 }));
+            self.line(json!({ "id": 0, "progress": 7 }));
         }
     }
 
-    fn answer_comparison(&mut self, watch: u64, keys: &[(&str, u64)]) {
-        self.stay_idle(watch, COMPARE_INTERVAL.as_secs());
+    fn answer_comparison(&mut self, keys: &[(&str, u64)]) {
+        self.stay_idle(COMPARE_INTERVAL.as_secs());
         assert!(matches!(&self.last().request, Request::Scan(scan) if scan.revision == Some(7)));
         let page = Page { items: items(keys), ..Page::default() }.into_checksum(0);
         self.line(json!({ "id": CHECK_ID, "ok": true, "header": { "node": "n" }, "result": page }));
@@ -292,16 +326,26 @@ fn page(revision: u64, keys: &[(&str, u64)]) -> Json {
     json!({ "ok": true, "header": header, "result": result })
 }
 
-fn begun(id: u64, revision: u64) -> Json {
+fn partial_page(keys: &[(&str, u64)]) -> Json {
+    let mut line = page(7, keys);
+    line["header"]["omitted"] = json!({ "forbidden": true });
+    line
+}
+
+fn begun(revision: u64, omitted: Json) -> Json {
     let result = json!({ "from": 8, "revision": revision });
-    json!({ "id": id, "ok": true, "header": { "node": "n" }, "result": result })
+    json!({ "id": 0, "ok": true, "header": { "node": "n", "omitted": omitted }, "result": result })
+}
+
+fn notice(omitted: Json) -> Json {
+    json!({ "id": 0, "progress": 7, "omitted": omitted })
 }
 
 fn put(key: &str, revision: u64) -> Json {
     let meta = json!({ "create_revision": 1, "mod_revision": revision, "version": 2 });
     let event =
         json!({ "type": "put", "key": key, "value": "v", "revision": revision, "meta": meta });
-    json!({ "id": 2, "events": [event], "revision": revision })
+    json!({ "id": 0, "events": [event], "revision": revision })
 }
 
 fn refusal(code: &str) -> Json {

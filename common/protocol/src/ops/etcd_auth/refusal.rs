@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::ops::failure::{ErrorCode, Failure};
+use crate::ops::reason::Reason;
 
 /// The start of the message of every failure that an [`AuthRefusal`] causes.
 const PREFIX: &str = "etcd auth: ";
@@ -11,9 +12,10 @@ const PREFIX: &str = "etcd auth: ";
 macro_rules! refusals {
     ($($name:ident: $code:ident $text:literal,)*) => {
         /// The reason why etcd authentication refuses a request. Don't reword or reorder the
-        /// variants: etcd gateways recognize them by their messages, and the log stores their
+        /// variants: gateways of 0.8.0 recognize them by their messages, and the log stores their
         /// indexes.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+        #[serde(rename_all = "snake_case")]
         pub enum AuthRefusal {
             $(#[error($text)] $name,)*
         }
@@ -21,7 +23,7 @@ macro_rules! refusals {
         impl AuthRefusal {
             /// Parses the message of a `Failure` back into an authentication refusal. Returns
             /// `None` if the message describes some other error.
-            pub fn of(message: &str) -> Option<Self> {
+            pub(in crate::ops) fn of(message: &str) -> Option<Self> {
                 match message.strip_prefix(PREFIX)? {
                     $($text => Some(Self::$name),)*
                     _ => None,
@@ -34,7 +36,7 @@ macro_rules! refusals {
                 let code = match refusal {
                     $(AuthRefusal::$name => ErrorCode::$code,)*
                 };
-                Self::new(code, format!("{PREFIX}{refusal}"))
+                Self::new(code, format!("{PREFIX}{refusal}")).because(Reason::EtcdAuth(refusal))
             }
         }
     };

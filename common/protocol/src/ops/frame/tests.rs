@@ -45,7 +45,7 @@ proptest! {
         }
         for events in [piece.take(), Events::new(list.clone())] {
             prop_assert_eq!(events.bytes(), serde_json::to_vec(&list)?.len());
-            let line = WatchLine::Events { id: None, events, revision: 7, more: false, mode: None };
+            let line = WatchLine::Events { id: None, events, revision: 7, more: false, mode: None, omitted: None };
             let (mut frame, mut plain) = (Vec::new(), Vec::new());
             append(&mut frame, |bytes| line.append_to(bytes));
             line.append_to(&mut plain);

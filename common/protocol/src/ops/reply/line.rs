@@ -26,7 +26,7 @@ impl ReplyLine<Reply> {
 
 impl Header {
     fn write(&self, to: &mut JsonObjectWriter) {
-        let Self { node, mode, term, revision, modes_revision, served } = self;
+        let Self { node, mode, term, revision, modes_revision, served, omitted } = self;
         to.text("node", node.as_str().as_bytes());
         if let Some(mode) = mode {
             to.text("mode", mode.as_str().as_bytes());
@@ -35,6 +35,7 @@ impl Header {
         to.some("revision", revision.as_ref());
         to.some("modes_revision", modes_revision.as_ref());
         to.some("served", served.as_ref());
+        to.some("omitted", omitted.as_deref());
     }
 }
 
@@ -106,6 +107,7 @@ mod tests {
     use crate::modes::Mode;
     use crate::ops::Id;
     use crate::ops::failure::Failure;
+    use crate::ops::omitted::Omitted;
     use crate::ops::reply::Served;
 
     proptest! {
@@ -125,7 +127,7 @@ mod tests {
             let list = List { items, count: 2, more: flag, next: flag.then_some(key), context };
             for outcome in [Ok(Reply::Get(get.into())), Ok(Reply::List(list)), Ok(Reply::Page(page)), Err(Failure::bad_request("no"))] {
                 let node = "n1".parse().expect("a name");
-                let header = Header { node, mode, term: number, revision: flag.then_some(3), modes_revision: number.map(|n| n / 2), served: flag.then_some(Served::Stale) };
+                let header = Header { node, mode, term: number, revision: flag.then_some(3), modes_revision: number.map(|n| n / 2), served: flag.then_some(Served::Stale), omitted: number.map(|binary| Box::new(Omitted { forbidden: flag, binary, ..Omitted::default() })) };
                 let (line, mut bytes) = (ReplyLine::new(number.map(Id::Unsigned), header, outcome), Vec::new());
                 line.append_to(&mut bytes);
                 prop_assert_eq!(String::from_utf8(bytes).ok(), serde_json::to_string(&line).ok());

@@ -8,7 +8,8 @@ pub enum Need {
     Nothing,
     /// Needs the `read` right for the keys.
     Read,
-    /// Needs the `read` right. Keys that the user may not read are omitted from the answer.
+    /// Needs the `read` right. Keys that the user may not read are omitted from the answer, and
+    /// its header says so.
     ReadSome,
     /// Needs the `write` right. A request that has conditions or asks for the `previous` value also
     /// needs `read`.

@@ -238,6 +238,7 @@ impl Causal {
             revision: Some(self.lamport),
             modes_revision: Some(self.modes_revision).filter(|revision| *revision > 0),
             served,
+            omitted: None,
         }
     }
 

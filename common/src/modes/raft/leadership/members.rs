@@ -17,6 +17,7 @@ use distdb_protocol::time::Time;
 
 use crate::consensus::configuration::{Change, Configuration, Member, SEATS_MAX};
 use crate::consensus::{NotNow, Raft};
+use crate::modes::raft::failures::already_voter;
 use crate::modes::raft::message::Answered;
 use crate::modes::raft::replica::Replica;
 
@@ -104,7 +105,7 @@ fn change_member(
     let node = find_member(replica, member)?;
     let change = change(node);
     let Some(next) = replica.raft().configuration().after(&change) else {
-        return Err(Failure::bad_request(format!("{member} is already a voter")));
+        return Err(already_voter(member));
     };
     if matches!(change, Change::Promote(_)) && next.voters().count() > next.seats() {
         let message =

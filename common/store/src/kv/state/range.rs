@@ -1,6 +1,7 @@
 //! Iterates over and counts ranges of keys, in the current state or at a past revision.
 
 use distdb_protocol::key::Key;
+use distdb_protocol::ops::keys::Moment;
 use distdb_protocol::ops::span::Span;
 
 use crate::key_map::{KeyBounds, KeyMapSubtreeSummary};
@@ -9,7 +10,21 @@ use crate::kv::store::Item;
 
 pub(super) type KeyRow<'a> = (&'a Key, &'a Item);
 
+/// The most binary keys whose history is looked up for one count. The count runs on the event loop,
+/// and this many take about a millisecond.
+const BINARY_LOOKUPS_MAX: usize = 4_096;
+
 impl State {
+    /// Returns the revision that was current at `at`. It may be compacted, or in the future.
+    pub fn revision_of(&self, at: Moment) -> u64 {
+        match at {
+            Moment::Revision(revision) => revision,
+            Moment::UnixMs(ms) => {
+                self.history.first_behind(ms).map_or(self.revision, |next| next - 1)
+            }
+        }
+    }
+
     /// Returns the keys in `span` with their items, in order: as they were at `revision`, or the
     /// current ones for `None`.
     pub fn within<'a>(
@@ -70,6 +85,31 @@ impl State {
             .walk_where(bounds, false, move |summary| summary.modified > revision);
         let added = new.filter(|(key, _)| !existed(key)).count();
         (now - added + deleted.filter(|(key, _)| existed(key)).count()) as u64
+    }
+
+    /// Counts the binary keys that were within the bounds of `span` at `revision`, or at the oldest
+    /// kept revision if that is later. If too many have changed since, returns an upper bound.
+    pub fn count_binary(&self, span: &Span, revision: u64) -> u64 {
+        let Ok(bounds) = bounds_of(span) else { return 0 };
+        let bounds = KeyBounds { is_text_only: false, ..bounds };
+        let revision = revision.max(self.history.floor());
+        let items = self.store.items();
+        let deletions = self.history.deletions();
+        let is_new = move |keys: KeyMapSubtreeSummary| keys.binary > 0 && keys.created > revision;
+        let is_later =
+            move |keys: KeyMapSubtreeSummary| keys.binary > 0 && keys.modified > revision;
+        let created = items.walk_where(bounds, false, is_new).map(|(key, _)| (key, true));
+        let deleted = deletions.walk_where(bounds, false, is_later).map(|(key, _)| (key, false));
+        let now = items.summary(bounds).binary;
+        let mut count = now;
+        for (lookups, (key, exists)) in created.chain(deleted).enumerate() {
+            if lookups == BINARY_LOOKUPS_MAX {
+                return (now + deletions.summary(bounds).binary) as u64;
+            }
+            count += usize::from(self.held_at(key, Some(revision)).is_some());
+            count -= usize::from(exists);
+        }
+        count as u64
     }
 
     /// Returns, in order, the keys in the range `span` that may have been written or deleted after

@@ -21,7 +21,7 @@ use serde::Serialize;
 use crate::cmd::config::history::{HistoryArgs, cells, key_tail};
 use crate::cmd::prefix_update;
 use crate::connect::client::{CliNodeClient, decode};
-use crate::connect::{binary_keys, readable};
+use crate::connect::{binary_keys, omissions};
 use crate::error::exit::CliExitCode;
 use crate::error::{CliError, CliErrorCode};
 use crate::operands;
@@ -61,21 +61,7 @@ pub(crate) fn print(
     let limit = args.limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX);
     let (floor, rows) = match &args.key {
         Some(key) => rows_of_key(client, &args.binary.key(key)?, limit)?,
-        None => {
-            let prefix = operands::prefix(args.prefix.as_deref())?;
-            let (floor, rows) = rows_of_prefix(client, &prefix, limit)?;
-            // Counting the keys of a past revision costs as much as the changes since.
-            let oldest = rows.first().filter(|_| rows.len() == limit);
-            let since = oldest.map_or(0, |row| row.version.revision).max(floor);
-            binary_keys::note_omitted(
-                client,
-                &Span::prefix(&prefix),
-                &[Some(Moment::Revision(since)), None],
-                output,
-            );
-            readable::note_if_partly_hidden(client, &prefix, output);
-            (floor, rows)
-        }
+        None => rows_of_prefix(client, &operands::prefix(args.prefix.as_deref())?, limit, output)?,
     };
     let shown = &rows[rows.len().saturating_sub(limit)..];
     let may_be_cut =
@@ -136,9 +122,10 @@ fn rows_of_prefix(
     client: &mut CliNodeClient,
     prefix: &str,
     limit: usize,
+    output: &CliOutputStreams,
 ) -> Result<(u64, Vec<HistoryRow>), CliError> {
     let modes = prefix_update::raft_modes(client, prefix)?;
-    let changes = match last_changes(client, prefix, limit) {
+    let changes = match last_changes(client, prefix, limit, output) {
         Ok((floor, changes)) if changes.len() == limit => return Ok((floor, changes)),
         // Nothing was compacted, so no key is older than these changes.
         Ok((..=1, changes)) => return Ok((1, changes)),
@@ -164,16 +151,24 @@ fn rows_of_prefix(
 }
 
 /// Returns the oldest retained revision, and the last `limit` retained changes with `prefix`.
+/// Prints a note for each kind of key that is left out.
 fn last_changes(
     client: &mut CliNodeClient,
     prefix: &str,
     limit: usize,
+    output: &CliOutputStreams,
 ) -> Result<(u64, Vec<HistoryRow>), CliError> {
     let mut request = keys::PrefixHistory::new(prefix.to_owned());
     let mut rows = Vec::new();
     loop {
         request.limit = Some((limit - rows.len()).max(1) as u64);
-        let page: reply::PrefixHistory = client.call(&Request::PrefixHistory(request.clone()))?;
+        let line = client.call_raw(&Request::PrefixHistory(request.clone()), None)?;
+        let reply = decode::reply(&line)?;
+        if request.before.is_none() {
+            omissions::note_binary(reply.header.omitted.as_deref(), output);
+            omissions::note_forbidden(reply.header.omitted.as_deref(), prefix, output);
+        }
+        let page: reply::PrefixHistory = reply.result.expect("a success has a result");
         request.before = page
             .changes
             .last()
@@ -302,7 +297,8 @@ fn replay_events(
             }
             Some(Event::Progress(_, revision)) => reached = revision,
             Some(Event::Interrupted(error)) => return Err(error.into()),
-            Some(Event::Begun(..) | Event::Behind(..) | Event::Silent | Event::Responding) => {}
+            Some(Event::Begun(..) | Event::Omitted(..) | Event::Behind(..)) => {}
+            Some(Event::Silent | Event::Responding) => {}
             None => {
                 return Err(Failure::new(ErrorCode::Timeout, "the node is not responding").into());
             }

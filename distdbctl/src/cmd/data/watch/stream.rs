@@ -12,7 +12,8 @@ use distdb_protocol::ops::failure::{ErrorCode, Failure};
 use distdb_protocol::ops::watching::{WatchBegun, WatchEvent};
 
 use crate::cmd::data::watch::{WatchRequestSpec, check_reached};
-use crate::connect::client::{CliNodeClient, Deadline};
+use crate::connect::client::{CliNodeClient, Deadline, decode};
+use crate::connect::omissions;
 use crate::connect::outage::OutageReporter;
 use crate::error::{CliError, CliErrorCode, LocalErrorCode};
 use crate::output::CliOutputStreams;
@@ -36,15 +37,19 @@ pub(super) struct ResumingWatch {
 }
 
 impl ResumingWatch {
-    /// Starts a watch, and returns the node's confirmation with it.
+    /// Starts a watch, and returns the node's confirmation with it. Prints a note if the watch
+    /// leaves out binary keys.
     pub(super) fn begin(
         mut client: CliNodeClient,
         spec: WatchRequestSpec,
         from: Option<u64>,
+        output: &CliOutputStreams,
     ) -> Result<(Self, WatchBegun), CliError> {
         let request = spec.request(from);
-        let begun: WatchBegun =
-            client.call(&request).map_err(|error| with_resume_hint(error, from, &spec))?;
+        let line = client.call_raw(&request, None);
+        let reply = decode::reply(&line.map_err(|error| with_resume_hint(error, from, &spec))?)?;
+        omissions::note_binary(reply.header.omitted.as_deref(), output);
+        let begun: WatchBegun = reply.result.expect("a success has a result");
         let watches = Watches::begun(Clock::Monotonic.now(), request, &begun, client.policy());
         Ok((Self { client, watches, outage: OutageReporter::default(), spec }, begun))
     }
@@ -95,6 +100,7 @@ impl ResumingWatch {
                     return Ok(Some(WatchStreamItem::Progress(revision)));
                 }
                 Some(Event::Begun(_, begun)) => self.on_resumed(&begun, output),
+                Some(Event::Omitted(..)) => {}
                 Some(Event::Behind(_, seen)) => {
                     let deadline = Deadline::after(CONNECT_MAX);
                     check_reached(&mut self.client.another(), &self.spec, seen, deadline)?;

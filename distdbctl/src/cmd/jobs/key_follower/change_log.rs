@@ -59,6 +59,7 @@ impl ChangeLog {
                     self.add(event);
                 }
             }
+            Event::Omitted(_, omitted) => self.needs_read |= omitted.forbidden,
             Event::Progress(..)
             | Event::Behind(..)
             | Event::Interrupted(_)

@@ -82,7 +82,7 @@ impl<'a> RenderContent<'a> {
         };
         let hello = self.hello.insert(hello);
         let snapshot = self.keys.snapshot(client, hello);
-        let (filled, mut snapshot) = self.template.fill(snapshot, &hello.node);
+        let (filled, snapshot) = self.template.fill(snapshot, &hello.node);
         if !self.was_filled && filled.is_ok() {
             snapshot.note_omitted(output);
         }

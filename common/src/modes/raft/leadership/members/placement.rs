@@ -8,6 +8,7 @@ use distdb_protocol::term::Index;
 use distdb_protocol::time::{Time, millis};
 
 use crate::consensus::configuration::{Change, Configuration};
+use crate::modes::raft::failures::already_voter;
 use crate::modes::raft::leadership::members::{
     MembershipChangePlan, check_lag, check_reserves, find_member, quorum_report,
 };
@@ -86,7 +87,7 @@ pub(super) fn swap(
     let Swap { voter, observer, dry_run, .. } = swap;
     let Some(both) = members.after(&Change::Promote(new)) else {
         if members.is_voter(old) {
-            return Err(Failure::bad_request(format!("{observer} is already a voter")));
+            return Err(already_voter(observer));
         }
         let summary = format!("{observer} already votes, and {voter} does not");
         let change_report =

@@ -111,6 +111,7 @@ impl BackupChangeRecorder {
             Event::Changes(_, changes) => self.note(changes.events),
             Event::Interrupted(error) => return Err(error.into()),
             Event::Begun(..)
+            | Event::Omitted(..)
             | Event::Progress(..)
             | Event::Behind(..)
             | Event::Silent

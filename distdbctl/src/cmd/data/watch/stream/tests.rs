@@ -69,7 +69,8 @@ fn begin_by(globals: &GlobalFlags, from: Option<u64>) -> Result<ResumingWatch, C
         requires_quorum: false,
         start_over_hint: "begin anew".to_owned(),
     };
-    ResumingWatch::begin(client, spec, from).map(|(stream, _)| stream)
+    ResumingWatch::begin(client, spec, from, &CliOutputStreams::new(globals))
+        .map(|(stream, _)| stream)
 }
 
 /// The revisions of the next changes.
