@@ -76,6 +76,8 @@ pub struct Model {
     /// The log index of the command that is being applied.
     pub index: u64,
     pub author: Author,
+    /// The cluster version.
+    pub version: u32,
     turns: Vec<GrantEvent>,
 }
 
@@ -96,6 +98,7 @@ impl Default for Model {
             log_ms: 0,
             index: 0,
             author: Author::default(),
+            version: 0,
             turns: Vec::new(),
         }
     }
@@ -157,7 +160,9 @@ impl Model {
             return (known == payload).then(|| outcome.clone());
         }
         let by_once = origin.once.as_ref().and_then(|id| self.once.get(id));
-        let (_, outcome, _) = by_once.filter(|(known, ..)| known == bytes)?.clone();
+        let (_, outcome, _) = by_once
+            .filter(|(known, ..)| known == bytes || *known == self.once_bytes(proposal))?
+            .clone();
         if let Some(tag) = origin.tag {
             self.clients.insert(tag.client, self.log_ms);
             self.tags.insert(tag, (Bytes::copy_from_slice(payload), outcome.clone()));
@@ -177,8 +182,14 @@ impl Model {
     }
 
     fn execute(&mut self, proposal: &Proposal<'_>) -> Outcome {
-        let Proposal { origin, command, bytes } = proposal;
+        let Proposal { origin, fences, command, .. } = proposal;
         self.author.actor.clone_from(&origin.actor);
+        if fences.token.is_some_and(|token| !self.is_valid(token)) {
+            return Outcome::Refused(Refused::Fenced);
+        }
+        if fences.lease.is_some_and(|lease| !self.leases.contains_key(&lease)) {
+            return Outcome::Refused(Refused::FencedByLease);
+        }
         let Some(id) = &origin.once else { return self.run(command) };
         if self.once.contains_key(id) {
             return Outcome::Refused(Refused::OtherOnce);
@@ -193,9 +204,15 @@ impl Model {
         );
         if !is_void || self.revision() > before {
             let ends_ms = self.log_ms + ONCE_MS;
-            self.once.insert(id.clone(), (Bytes::copy_from_slice(bytes), outcome.clone(), ends_ms));
+            self.once.insert(id.clone(), (self.once_bytes(proposal), outcome.clone(), ends_ms));
         }
         outcome
+    }
+
+    /// Returns the bytes that a `once` id remembers of `proposal`.
+    fn once_bytes(&self, proposal: &Proposal<'_>) -> Bytes {
+        let without_token = proposal.command.encode_without_token().filter(|_| self.version >= 7);
+        without_token.unwrap_or_else(|| proposal.bytes.to_vec()).into()
     }
 
     /// What is refused changes nothing.

@@ -12,6 +12,7 @@ use distdb_protocol::ops::admin::ModeSet;
 use distdb_protocol::ops::agents::{AgentInvite, AgentRevoke};
 use distdb_protocol::ops::compare::{Compare, Conditions, Relation, Target};
 use distdb_protocol::ops::etcd_auth::AuthRefusal;
+use distdb_protocol::ops::fences::Fences;
 use distdb_protocol::ops::keys::{Compact, Incr, Put, Selection};
 use distdb_protocol::ops::locks::{Claimant, LeaseGrant, Lock, NamedLease, Sharing, Unlock};
 use distdb_protocol::ops::request::{Call, OnceId, Request};
@@ -67,6 +68,18 @@ fn a_put_in_the_log_keeps_its_bytes() {
     let read = Proposal::read(&bytes).expect("it reads as it was written");
     assert_eq!((read.origin, read.command), (origin, put));
     assert!(plain.ends_with(read.bytes), "whoever asks for it");
+}
+
+#[test]
+fn fences_in_the_log_keep_their_bytes_and_leave_the_hash_alone() {
+    let put = Command::Asked(Request::put(key(), value()));
+    let fences = Fences { token: Some(300), lease: Some(LeaseId(7)) };
+    let bytes = put.encode_fenced(&Origin::default(), fences);
+    let expected = "00000000 0e 01ac02 0107 00 00 016b 01ff 0000000000 00 00 00";
+    assert_eq!(hex_of(&bytes), expected.replace(' ', ""));
+    let plain = put.encode(&Origin::default());
+    let plain = Proposal::read(&plain).expect("it reads as it was written");
+    assert_eq!(Proposal::read(&bytes), Some(Proposal { fences, ..plain }));
 }
 
 #[test]

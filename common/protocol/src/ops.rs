@@ -43,6 +43,7 @@ pub mod etcd_auth;
 pub mod failure;
 pub mod fault;
 pub mod fenced;
+pub mod fences;
 pub mod forming;
 pub mod frame;
 mod item;

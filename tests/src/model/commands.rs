@@ -35,6 +35,7 @@ impl Model {
             }
             Command::AdoptSecret(_) => unreachable!("no modelled node has a secret"),
             Command::Batch => unreachable!("the model gets the puts of a batch one by one"),
+            Command::Fenced(_) => unreachable!("a proposal has its fences beside its command"),
             Command::ReplaceAgent(..) => unreachable!("no modelled node has an agent"),
             Command::ForgetValues(_) | Command::Enrol(_) | Command::Redeem { .. } => {
                 Ok(Outcome::Ticked)

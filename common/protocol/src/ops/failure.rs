@@ -187,8 +187,8 @@ pub struct Failure {
     /// With the error code `compacted`: the oldest revision that the history still has.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub floor: Option<NonZeroU64>,
-    /// With the error code `condition_failed`: true if the write's fencing token is not valid. A
-    /// retry with the same token fails too.
+    /// With the error code `condition_failed`: true if the write's fencing token is not valid, or
+    /// the lease in its `fences` has ended. A retry with the same token or lease fails too.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub fenced: bool,
     /// The cause, if the error code has several: a member to promote is a voter, the cluster was
@@ -294,6 +294,13 @@ impl Failure {
     #[must_use]
     pub fn because(self, reason: Reason) -> Self {
         Self { reason: Some(reason), ..self }
+    }
+
+    /// Creates the failure of a write whose `fences` name a lease that has ended.
+    pub fn fenced_by_lease() -> Self {
+        let message = "the lease that fences this write has ended, so its item may have passed to \
+                       another worker";
+        Self { fenced: true, ..Self::new(ErrorCode::ConditionFailed, message) }
     }
 
     /// Adds advice on how the user can fix the failure.

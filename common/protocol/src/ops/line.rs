@@ -80,6 +80,7 @@ impl Call {
         let timeout = members.take("timeout_ms")?;
         let tag: Option<RequestTag> = members.take("request")?;
         let once: Option<OnceId> = members.take("once")?;
+        let fences = members.take("fences")?.unwrap_or_default();
         let mut request = Request::read_fields(&op, members)?;
         if request.accepts_etcd_user()
             && let Some(user) = members.take("etcd_user")?
@@ -99,7 +100,7 @@ impl Call {
         }
         tag.as_ref().map_or(Ok(()), RequestTag::check)?;
         request.check()?;
-        Ok(Self { timeout, tag, once, ..Self::new(request) })
+        Ok(Self { timeout, tag, once, fences, ..Self::new(request) })
     }
 
     /// Serializes the call as a JSON line, including the newline.
@@ -111,6 +112,9 @@ impl Call {
             self.timeout.put("timeout_ms", line);
             self.tag.put("request", line);
             self.once.put("once", line);
+            if !self.fences.is_empty() {
+                self.fences.put("fences", line);
+            }
         });
         line.push(b'\n');
         line

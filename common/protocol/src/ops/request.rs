@@ -29,6 +29,7 @@ use crate::ops::etcd_auth::{self, AuthChange, AuthQuery};
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::fault::Fault;
 use crate::ops::fenced::FencedTransaction;
+use crate::ops::fences::Fences;
 use crate::ops::forming::{self, Init, Secrets};
 use crate::ops::keys::{
     Compact, Conflicts, Delete, Diff, Element, Get, History, Incr, PrefixHistory, Put, Range,
@@ -531,6 +532,8 @@ pub struct Call {
     pub tag: Option<RequestTag>,
     /// An id that makes a write in raft mode execute only once within a day, whoever sends it.
     pub once: Option<OnceId>,
+    /// The lock and the lease on which a write of keys in raft mode depends.
+    pub fences: Fences,
     /// The Unix user who sent the request, as reported by the kernel. The daemon sets this field; a
     /// client can't supply it in the JSON.
     pub user: Option<Arc<User>>,
@@ -540,7 +543,8 @@ pub struct Call {
 impl Call {
     /// A call with defaults for everything but the request.
     pub fn new(request: Request) -> Self {
-        Self { id: None, timeout: None, tag: None, once: None, user: None, request }
+        let fences = Fences::default();
+        Self { id: None, timeout: None, tag: None, once: None, fences, user: None, request }
     }
 
     /// Returns the user who sent the call, if the daemon has set one.

@@ -21,8 +21,8 @@ pub struct Hello {
     /// The cluster id, once the node has one.
     pub cluster: Option<ClusterId>,
     /// The names of the features that the node supports. They include its replication modes,
-    /// `faults` (fault injection is enabled), `frames` (values can be sent as raw bytes) and
-    /// `binary_keys` (keys need not be text).
+    /// `fences` (the cluster's version accepts that field), `faults` (fault injection is enabled),
+    /// `frames` (values can be sent as raw bytes) and `binary_keys` (keys need not be text).
     pub features: Vec<String>,
     pub limits: Limits,
     /// The credentials of the requesting client, as reported by the kernel.

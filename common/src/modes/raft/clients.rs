@@ -32,6 +32,7 @@ use distdb_protocol::ops::cluster::Transferred;
 use distdb_protocol::ops::etcd_auth::EtcdUser;
 use distdb_protocol::ops::failure::{Applied, ErrorCode, Failure};
 use distdb_protocol::ops::reason::Reason;
+use distdb_protocol::ops::fences::{self, Fences};
 use distdb_protocol::ops::reply::{Reply, Served, Unlocked};
 use distdb_protocol::ops::request::Call;
 use distdb_protocol::time::Time;
@@ -118,7 +119,11 @@ impl ClientRequests {
         let is_remembered = call.tag.is_some() && lock.is_none();
         let timeout = if is_remembered { timeout.min(session::REMEMBERED) } else { timeout };
         let name = call.id.clone();
-        let feature = call.request.feature();
+        let is_fenced = !call.fences.is_empty() && call.request.writes_keys();
+        if !is_fenced {
+            call.fences = Fences::default();
+        }
+        let feature = call.request.feature().or(is_fenced.then_some(&fences::VERSION_GATE));
         let rules = depends_on_rules(&call).then(|| replica.rules_digest());
         let (action, freshness) =
             RequestDispatch::of(*call, etcd_user.as_ref(), &replica.state().rules);

@@ -66,6 +66,7 @@ pub(crate) fn refused(why: Refused) -> Failure {
             "the condition is false: the key was last modified at revision {mod_revision}"
         )),
         Refused::Fenced => Failure::fenced(),
+        Refused::FencedByLease => Failure::fenced_by_lease(),
         Refused::NoLease => {
             let message = "no such lease; it may have expired or been revoked";
             Failure::new(ErrorCode::LeaseLost, message)

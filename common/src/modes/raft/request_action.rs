@@ -37,7 +37,7 @@ impl RequestDispatch {
         etcd_user: Option<&EtcdUser>,
         rules: &Rules,
     ) -> (Self, ReadFreshness) {
-        let Call { tag, once, user, request, .. } = call;
+        let Call { tag, once, fences, user, request, .. } = call;
         let read = |request, freshness| (Self::Read(StateQuery::Client(request).into()), freshness);
         match request.kind() {
             Kind::Write if request.is_write() => {
@@ -48,7 +48,8 @@ impl RequestDispatch {
                     Some(user) => Command::AskedBy(user.clone(), request),
                     None => Command::Asked(request),
                 };
-                let command = command.encode(&Origin { tag, actor, is_limited, once });
+                let command =
+                    command.encode_fenced(&Origin { tag, actor, is_limited, once }, fences);
                 (Self::Write { command, is_tagged: tag.is_some() }, ReadFreshness::Linearizable)
             }
             Kind::Lead => (Self::Lead(request.into()), ReadFreshness::Linearizable),

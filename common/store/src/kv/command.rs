@@ -9,6 +9,7 @@ use distdb_protocol::identity::{InvitationId, LeaseId, NodeId, PublicKey};
 use distdb_protocol::invitation::Verifier;
 use distdb_protocol::key::Key;
 use distdb_protocol::ops::etcd_auth::EtcdUser;
+use distdb_protocol::ops::fences::Fences;
 use distdb_protocol::ops::request::{OnceId, Request, RequestTag};
 use postcard::ser_flavors::Size;
 use serde::{Deserialize, Serialize};
@@ -75,6 +76,9 @@ pub enum Command {
     ReplaceAgent(AgentEnrolRequest, u64),
     /// Begins an entry with several proposals; see [`crate::kv::batch`]. By itself, it is refused.
     Batch,
+    /// Precedes the encoded command of a write that has `fences`, from cluster version 7. By
+    /// itself, it is refused.
+    Fenced(Fences),
 }
 
 /// The request id of a client's write, by which the cluster recognises a retry.
@@ -110,9 +114,10 @@ pub struct Origin {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Proposal<'a> {
     pub origin: Origin,
+    pub fences: Fences,
     pub command: Command,
-    /// The encoded command without its origin, so that commands of different clients can be
-    /// compared.
+    /// The encoded command without its origin and its fences, so that commands of different clients
+    /// can be compared.
     pub bytes: &'a [u8],
 }
 
@@ -144,6 +149,23 @@ impl Command {
     pub fn encode(&self, origin: &Origin) -> Bytes {
         encode_exactly(&(origin, self)).into()
     }
+
+    /// Like [`Self::encode`], for a write that is applied only if `fences` hold.
+    pub fn encode_fenced(&self, origin: &Origin, fences: Fences) -> Bytes {
+        if fences.is_empty() {
+            return self.encode(origin);
+        }
+        encode_exactly(&(origin, Self::Fenced(fences), self)).into()
+    }
+
+    /// Encodes the command without the token in its request's field `fence`. Returns `None` if it
+    /// has no such token.
+    pub fn encode_without_token(&self) -> Option<Vec<u8>> {
+        let mut command = self.clone();
+        let (Self::Asked(request) | Self::AskedBy(_, request)) = &mut command else { return None };
+        request.fence_mut()?.take()?;
+        Some(encode_exactly(&command))
+    }
 }
 
 /// Encodes `value` into a buffer without spare capacity, which would waste memory while it is kept.
@@ -165,6 +187,10 @@ impl<'a> Proposal<'a> {
     /// command.
     pub fn read(bytes: &'a [u8]) -> Option<Self> {
         let (origin, bytes) = postcard::take_from_bytes(bytes).ok()?;
-        Some(Self { origin, command: postcard::from_bytes(bytes).ok()?, bytes })
+        let (command, rest) = postcard::take_from_bytes(bytes).ok()?;
+        let Command::Fenced(fences) = command else {
+            return Some(Self { origin, fences: Fences::default(), command, bytes });
+        };
+        Some(Self { origin, fences, command: postcard::from_bytes(rest).ok()?, bytes: rest })
     }
 }

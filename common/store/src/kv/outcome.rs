@@ -448,6 +448,8 @@ pub enum Refused {
     /// The transaction would examine too many keys.
     TooMuchWork,
     Auth(AuthRefusal),
+    /// The lease in the write's `fences` has ended.
+    FencedByLease,
 }
 
 /// Why a command was refused, if the reason concerns invitations, cluster secrets, access rules or

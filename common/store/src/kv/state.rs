@@ -33,6 +33,7 @@ use distdb_protocol::identity::NodeId;
 use distdb_protocol::invitation::Invitations;
 use distdb_protocol::modes::{Mode, ModeTable};
 use distdb_protocol::ops::admin::ModeSet;
+use distdb_protocol::ops::fences;
 use distdb_protocol::ops::keys::Compact;
 use distdb_protocol::ops::locks::{NamedLease, Unlock};
 use distdb_protocol::ops::request::{OnceId, Request};
@@ -208,16 +209,31 @@ impl State {
     /// for the request id in the client's session. It then looks for the idempotency key, which is
     /// kept for a day and so outlives the session.
     fn known(&self, proposal: &Proposal<'_>, tagged: Option<(Tag, u64)>) -> Known {
-        let Proposal { origin, bytes, .. } = proposal;
         let by_tag = tagged.map_or(Known::New, |(tag, hash)| self.sessions.look_up(tag, hash));
-        match (by_tag, &origin.once) {
+        match (by_tag, &proposal.origin.once) {
             (Known::Done(outcome), _) if !outcome.is_untold() => Known::Done(outcome),
             (Known::Other, _) => Known::Other,
             (by_tag, None) => by_tag,
-            (by_tag, Some(id)) => match self.once.look_up(id, xxh3_64(bytes)) {
+            (by_tag, Some(id)) => match self.look_up_once(id, proposal).0 {
                 by_once @ Known::Done(_) => by_once,
                 Known::New | Known::Other | Known::Forgotten => by_tag,
             },
+        }
+    }
+
+    /// Looks up the idempotency key `id`. Also returns the hash under which to remember `proposal`.
+    ///
+    /// From cluster version 7, that hash omits the request's own fencing token, as it omits
+    /// `fences`, so that the lock's next holder can repeat the write. A key that was used before
+    /// the upgrade still has the hash with the token.
+    fn look_up_once(&self, id: &OnceId, proposal: &Proposal<'_>) -> (Known, u64) {
+        let whole = xxh3_64(proposal.bytes);
+        let omits_token = fences::VERSION_GATE.is_in(self.agents.cluster_version());
+        let without_token = omits_token.then(|| proposal.command.encode_without_token()).flatten();
+        let hash = without_token.map_or(whole, |bytes| xxh3_64(&bytes));
+        match self.once.look_up(id, hash) {
+            Known::Other => (self.once.look_up(id, whole), hash),
+            known @ (Known::New | Known::Done(_) | Known::Forgotten) => (known, hash),
         }
     }
 
@@ -265,7 +281,7 @@ impl State {
         proposal: &Proposal<'_>,
         turns: &mut Vec<GrantEvent>,
     ) -> (Outcome, bool) {
-        let Proposal { origin, command, bytes } = proposal;
+        let Proposal { origin, fences, command, .. } = proposal;
         let owner = origin.actor.as_ref();
         let etcd_user = command.etcd_user();
         if let Some(Err(why)) = command.request().map(|request| self.authorize(etcd_user, request))
@@ -278,12 +294,15 @@ impl State {
         {
             return (Outcome::Refused(Refused::Trust(Distrust::NotOwner)), false);
         }
+        if let Err(why) = self.check_fences(*fences) {
+            return (Outcome::Refused(why), false);
+        }
         let author = Author { actor: self.author_of(owner, etcd_user), ..author };
         let mut step =
             EntryApplyContext { index, author, owner, turns, outcome_max: OUTCOME_BYTES_MAX };
         match &origin.once {
             None => (self.run(command, &mut step), false),
-            Some(id) => self.run_once(id, bytes, command, &mut step),
+            Some(id) => self.run_once(id, proposal, &mut step),
         }
     }
 
@@ -295,12 +314,11 @@ impl State {
     fn run_once(
         &mut self,
         id: &OnceId,
-        bytes: &[u8],
-        command: &Command,
+        proposal: &Proposal<'_>,
         step: &mut EntryApplyContext<'_>,
     ) -> (Outcome, bool) {
-        let hash = xxh3_64(bytes);
-        match self.once.look_up(id, hash) {
+        let (known, hash) = self.look_up_once(id, proposal);
+        match known {
             Known::Done(outcome) => return (outcome, true),
             Known::Other => return (Outcome::Refused(Refused::OtherOnce), false),
             Known::New | Known::Forgotten => {}
@@ -310,7 +328,7 @@ impl State {
         }
         step.outcome_max = once::OUTCOME_BYTES_MAX;
         let before = self.revision;
-        let outcome = self.run(command, step);
+        let outcome = self.run(&proposal.command, step);
         let is_void = matches!(
             outcome,
             Outcome::Refused(_)
@@ -337,7 +355,7 @@ impl State {
                 self.sessions.forget_values(*bytes, FORGOTTEN_AT_ONCE);
                 Ok(Outcome::Ticked)
             }
-            Command::Batch => Err(Refused::Unreadable),
+            Command::Batch | Command::Fenced(_) => Err(Refused::Unreadable),
             Command::LogLeases => Ok(self.log_leases()),
             Command::Expire(leases) => Ok(self.expire_unlogged(leases, step)),
             Command::Withdraw { name, token } => Ok(self.withdraw(name, *token, step)),

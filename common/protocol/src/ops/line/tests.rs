@@ -371,9 +371,7 @@ proptest! {
             id: Some(Id::Unsigned(id)),
             timeout: Some(Duration::from_millis(u64::from(ms))),
             tag: request.is_write().then_some(tag),
-            once: None,
-            user: None,
-            request,
+            ..Call::new(request)
         };
         let line = call.to_line();
         prop_assert_eq!(line.last(), Some(&b'\n'));

@@ -11,10 +11,15 @@ pub struct VersionGatedFeature {
 }
 
 impl VersionGatedFeature {
+    /// Returns whether a cluster at `version` supports the feature.
+    pub fn is_in(&self, version: u32) -> bool {
+        self.version <= version
+    }
+
     /// Fails if a cluster at `version` does not support the feature yet.
     pub fn check(&self, version: u32) -> Result<(), Failure> {
         let Self { version: needed, name, .. } = *self;
-        if needed <= version {
+        if self.is_in(version) {
             return Ok(());
         }
         let message = format!("{name} needs version {needed}, but the cluster is at {version}");

@@ -191,8 +191,10 @@ pub(super) fn may_copy(proposal: &[u8]) -> Option<Request> {
     /// How an encoded put begins: the variant numbers of `Command::Asked` and `Request::Put`.
     const PUT: [u8; 2] = [0, 0];
     let (_, command): (Origin, &[u8]) = postcard::take_from_bytes(proposal).ok()?;
-    let command = (!command.starts_with(&PUT)).then(|| postcard::from_bytes(command).ok())??;
-    Command::into_request(command)
+    if command.starts_with(&PUT) {
+        return None;
+    }
+    Proposal::read(proposal)?.command.into_request()
 }
 
 /// Whether a proposal may add data to the state, unlike a deletion, for example.

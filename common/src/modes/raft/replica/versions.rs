@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use distdb_protocol::identity::NodeId;
 use distdb_protocol::ops::failure::Failure;
+use distdb_protocol::ops::fences;
 use distdb_protocol::ops::request::Request;
 use distdb_protocol::ops::version::VersionGatedFeature;
 use distdb_store::kv::command::Proposal;
@@ -41,10 +42,11 @@ impl Replica {
             return self.check_raised();
         }
         let proposal = (version < PROTOCOL).then(|| Proposal::read(command)).flatten();
-        let Some(request) = proposal.and_then(|read| read.command.into_request()) else {
-            return Ok(());
-        };
-        request.check_version(version)
+        let Some(proposal) = proposal else { return Ok(()) };
+        if !proposal.fences.is_empty() {
+            fences::VERSION_GATE.check(version)?;
+        }
+        proposal.command.request().map_or(Ok(()), |request| request.check_version(version))
     }
 
     pub(in crate::modes::raft) fn upgrade(&self) -> UpgradeReadiness {

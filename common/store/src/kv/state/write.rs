@@ -3,6 +3,7 @@
 use distdb_protocol::identity::LeaseId;
 use distdb_protocol::key::Key;
 use distdb_protocol::ops::compare::Conditions;
+use distdb_protocol::ops::fences::Fences;
 use distdb_protocol::ops::keys::{Delete, Put, Selection};
 use distdb_protocol::ops::put_many::{PlainPut, PutMany};
 use distdb_protocol::ops::span::Span;
@@ -210,6 +211,14 @@ impl State {
                 .as_ref()
                 .is_none_or(|value| held.is_some_and(|item| item.bytes() == value.as_bytes()));
         if holds { Ok(()) } else { Err(Refused::Condition { mod_revision }) }
+    }
+
+    pub(super) fn check_fences(&self, Fences { token, lease }: Fences) -> Result<(), Refused> {
+        self.check_fence(token)?;
+        if lease.is_some_and(|lease| self.leases.get(lease).is_none()) {
+            return Err(Refused::FencedByLease);
+        }
+        Ok(())
     }
 
     pub(super) fn check_fence(&self, fence: Option<u64>) -> Result<(), Refused> {

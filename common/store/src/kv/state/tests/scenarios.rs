@@ -1,6 +1,7 @@
 //! Minimal regression tests for bugs that random commands found, and for bugs of other systems.
 
 use distdb_protocol::ops::compare::{Compare, Conditions, Relation, Target};
+use distdb_protocol::ops::fences::Fences;
 use distdb_protocol::ops::keys::{Delete, Incr, Put};
 use distdb_protocol::ops::locks::{Claimant, LeaseGrant, Lock, Sharing};
 use distdb_protocol::ops::txn::Txn;
@@ -34,10 +35,21 @@ impl KvStateFixture {
 
     /// Runs a request with a `once` id.
     fn run_once(&mut self, request: Request) -> Applied {
+        self.run_once_fenced(request, Fences::default())
+    }
+
+    fn run_once_fenced(&mut self, request: Request, fences: Fences) -> Applied {
         let origin = Origin { once: OnceId::new("id".into()), ..Origin::default() };
         self.index += 1;
         let stamp = Stamp { log_ms: self.ms, ..NOW };
-        self.state.apply(self.index, stamp, &Command::Asked(request).encode(&origin))
+        self.state.apply(self.index, stamp, &Command::Asked(request).encode_fenced(&origin, fences))
+    }
+
+    /// Ends the claim of the lease before `lease`, and returns the token of the next holder.
+    fn pass_lock_to(&mut self, lease: u64) -> u64 {
+        self.run(Request::LeaseRevoke(NamedLease::new(LeaseId(lease - 1))));
+        self.grant(lease, 9_000);
+        self.claim(lease)
     }
 
     fn put(&mut self, put: Put) -> Outcome {
@@ -223,6 +235,41 @@ fn a_later_holder_fences_off_the_one_before() {
     let second = script.claim(2);
     assert_eq!(script.fenced_put(first), Outcome::Refused(Refused::Fenced));
     assert!(matches!(script.fenced_put(second), Outcome::Put { .. }));
+}
+
+#[test]
+fn both_fences_must_hold_and_the_next_holder_can_repeat_the_write() {
+    let mut script = KvStateFixture::new();
+    let [first, second] = [2, 3].map(|lease| script.pass_lock_to(lease));
+    let mut incr = |token, lease| {
+        let fences = Fences { token: Some(token), lease: Some(LeaseId(lease)) };
+        script.run_once_fenced(Request::Incr(Incr::new(key("n"))), fences)
+    };
+    assert_eq!(incr(first, 3).outcome, Outcome::Refused(Refused::Fenced));
+    assert_eq!(incr(second, 2).outcome, Outcome::Refused(Refused::FencedByLease));
+    let done = incr(second, 3);
+    assert!(matches!(done.outcome, Outcome::Counted { value: 1, .. }));
+    let third = Fences::of_token(script.pass_lock_to(4));
+    let repeated = script.run_once_fenced(Request::Incr(Incr::new(key("n"))), third);
+    assert_eq!((repeated.outcome, repeated.duplicate), (done.outcome, true));
+}
+
+#[test]
+fn from_version_7_a_write_with_once_can_be_repeated_with_another_explicit_token() {
+    let fenced = |token| {
+        let conditions = Conditions { fence: Some(token), ..Conditions::default() };
+        Request::Put(Put { conditions, ..put("k") })
+    };
+    for version_of_first_attempt in [6, 7] {
+        let mut script = KvStateFixture::new();
+        script.state.set_cluster_version(version_of_first_attempt);
+        let first = script.pass_lock_to(2);
+        script.run_once(fenced(first));
+        script.state.set_cluster_version(7);
+        let second = script.pass_lock_to(3);
+        assert!(script.run_once(fenced(first)).duplicate);
+        assert_eq!(script.run_once(fenced(second)).duplicate, version_of_first_attempt == 7);
+    }
 }
 
 /// T8, T9: claims are granted in order, one for each release. A late release with an old token has
