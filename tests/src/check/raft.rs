@@ -8,6 +8,7 @@ mod answers;
 pub mod clients;
 mod completeness;
 mod elections;
+mod fences;
 mod historical_reads;
 pub mod leases;
 mod ledger;
@@ -71,6 +72,11 @@ impl RaftChecks {
     /// Returns the value of `key` after all committed entries.
     pub fn held(&self, key: &Key) -> Option<&Value> {
         self.ledger.value_at(key, self.ledger.revision())
+    }
+
+    /// Returns the token of a lock's holder, with `age` later tokens granted for any lock.
+    pub fn recent_token(&self, age: usize) -> Option<u64> {
+        self.ledger.holders.tokens().nth(age)
     }
 
     /// Checks that a node which has just started recovered everything that it had synced.

@@ -127,7 +127,7 @@ impl World {
             && self.dice.chance(0.3)
             && let Some(call) = self.draw_at_bound()
         {
-            let call = Call { id: Some(Id::Unsigned(1)), ..call };
+            let call = Call { id: Some(Id::Unsigned(1)), fences: self.draw_fences(), ..call };
             return OpenRaftCall {
                 recorded: None,
                 call,
@@ -144,7 +144,8 @@ impl World {
             Some(ClientOperation::Once { key }) => OnceId::new(key.as_str().into()),
             _ => None,
         };
-        let call = Call { id: Some(Id::Unsigned(1)), timeout, once, ..Call::new(request) };
+        let fences = self.draw_fences();
+        let call = Call { id: Some(Id::Unsigned(1)), timeout, once, fences, ..Call::new(request) };
         let attempts = is_tagged.then(|| {
             let policy = policy(caller as u64);
             let ids = self.callers.ids(caller);
@@ -155,6 +156,7 @@ impl World {
             self.callers.recorded.push(RecordedCall {
                 caller,
                 operation,
+                fences,
                 tags: Vec::new(),
                 invoked,
                 outcome: CallOutcome::Nothing,

@@ -9,6 +9,7 @@ use std::time::Duration;
 use distdb_protocol::identity::LeaseId;
 use distdb_protocol::key::Key;
 use distdb_protocol::ops::compare::{Compare, Conditions, Relation, Target};
+use distdb_protocol::ops::fences::Fences;
 use distdb_protocol::ops::keys::{Compact, Diff, Get, History, Incr, Moment, PrefixHistory, Put};
 use distdb_protocol::ops::locks::{
     Claimant, Leader, LeaseGrant, LeaseList, Lock, NamedLease, Sharing, Unlock,
@@ -100,6 +101,18 @@ impl World {
             otherwise: vec![Request::get(key.clone(), None)],
         };
         (Request::Txn(txn), Some(ClientOperation::Swap { key, before, value }))
+    }
+
+    /// Draws the `fences` of any request; only writes of keys may heed them. The token is that of a
+    /// recent holder, so its lock may have passed on, or may do so between two attempts.
+    pub(super) fn draw_fences(&mut self) -> Fences {
+        if !self.dice.chance(0.2) {
+            return Fences::default();
+        }
+        let age = self.dice.below(4);
+        let token = self.judge.of_raft().and_then(|checks| checks.recent_token(age));
+        let lease = self.dice.chance(0.2).then(|| self.draw_lease_name());
+        Fences { token, lease }
     }
 
     fn draw_lease_name(&mut self) -> LeaseId {

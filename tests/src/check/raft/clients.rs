@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use distdb_protocol::key::Key;
 use distdb_protocol::ops::bytes::join;
+use distdb_protocol::ops::fences::Fences;
 use distdb_protocol::ops::reply::{Get, Item, List, OpDone, Reply, TxnDone};
 use distdb_protocol::ops::request::Request;
 use distdb_protocol::value::Value;
@@ -31,6 +32,8 @@ pub struct RecordedCall {
     pub caller: usize,
     /// The operation that the client requested.
     pub operation: ClientOperation,
+    /// The lock and the lease that the client has made a write depend on.
+    pub fences: Fences,
     /// The request ids of the call's attempts, if it has any. A client takes a new id after an
     /// attempt that definitely failed.
     pub tags: Vec<Tag>,
@@ -150,6 +153,9 @@ pub(super) fn judge(ledger: &CommittedLedger, recorded: &[RecordedCall]) -> Resu
                 if matches!(one.operation, ClientOperation::Claim | ClientOperation::Once { .. }) {
                     continue; // It may tell what was done long before.
                 }
+                if is_write && ledger.holders.is_late(one.fences, revision) {
+                    return Err(format!("it took effect after its lock had passed on: {one:?}"));
+                }
                 if is_stale(&one.operation) {
                     // A long list is read as a job, so later reads may be answered before it.
                     let invoked = if let ClientOperation::List { .. } = one.operation {
@@ -215,7 +221,7 @@ fn position_of(
             Ok((count.written.revision, true))
         }
         (ClientOperation::Claim, Reply::Claimed(claimed)) => {
-            if !ledger.was_granted(claimed.token) {
+            if !ledger.holders.was_granted(claimed.token) {
                 return Err("nobody ever held it under that token".to_owned());
             }
             Ok((state, false))

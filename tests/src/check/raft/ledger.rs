@@ -33,6 +33,7 @@ use distdb_store::kv::state::State;
 use distdb_store::kv::store::Item;
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::fences::LockHolders;
 use crate::model::Model;
 
 /// All that was ever committed, and what came of it.
@@ -56,8 +57,7 @@ pub(super) struct CommittedLedger {
     changes: Vec<Change>,
     /// Where history has begun: what was there before is forgotten.
     floors: BTreeSet<u64>,
-    /// The tokens of all who ever held a lock.
-    granted: BTreeSet<u64>,
+    pub(super) holders: LockHolders,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -84,7 +84,7 @@ impl CommittedLedger {
             values: BTreeMap::new(),
             changes: Vec::new(),
             floors: BTreeSet::new(),
-            granted: BTreeSet::new(),
+            holders: LockHolders::default(),
         }
     }
 }
@@ -173,11 +173,6 @@ impl CommittedLedger {
         self.floors.contains(&revision)
     }
 
-    /// Whether a lock was ever held under a token.
-    pub(super) fn was_granted(&self, token: u64) -> bool {
-        self.granted.contains(&token)
-    }
-
     /// Whether a value was ever put.
     pub(super) fn has_put(&self, value: &Value) -> bool {
         self.values.contains_key(value.as_bytes())
@@ -220,6 +215,9 @@ impl CommittedLedger {
             let urls = self.state.client_urls.clone().into_iter();
             self.state.client_urls = urls.filter(|(id, _)| members.get(*id).is_some()).collect();
             self.state.enter_version(members.version(), members.admins());
+            if let Some(model) = &mut self.model {
+                model.version = members.version();
+            }
         }
         let state_hash = self.state.hash();
         let hash = hash(&entry.payload);
@@ -230,6 +228,8 @@ impl CommittedLedger {
     fn enter_proposal(&mut self, index: u64, stamp: Stamp, bytes: &[u8]) -> Result<(), String> {
         let before = self.state.revision;
         let applied = self.state.apply(index, stamp, bytes);
+        let proposal = Proposal::read(bytes).ok_or("it is no proposal")?;
+        self.holders.enter(&proposal, &applied, &self.state)?;
         if let Some(model) = &mut self.model {
             model.follow(index, stamp, bytes, &applied)?;
         }
@@ -238,11 +238,8 @@ impl CommittedLedger {
             held.push((event.revision, event.after.as_ref().map(Item::value)));
             self.changes.push(event.clone());
         }
-        let turns = applied.turns.iter().filter(|turn| turn.is_granted);
-        self.granted.extend(turns.map(|turn| turn.token));
         self.floors.insert(self.state.history.floor());
         self.check_numbers()?;
-        let proposal = Proposal::read(bytes).ok_or("it is no proposal")?;
         if !applied.duplicate && !matches!(applied.outcome, Outcome::Refused(_)) {
             self.take_effect(index, &proposal)?;
         }
