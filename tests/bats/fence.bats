@@ -1,5 +1,5 @@
 #!/usr/bin/env bats
-# The writes of a command under a lock are fenced by that lock, and otherwise behave as without it.
+# The writes of a job are fenced by its lock or its item, and otherwise behave as outside the job.
 
 load common
 load locks
@@ -51,7 +51,7 @@ revision() {
     eventually has_voters node2 3
     start_batch node3
     kill -STOP "${pids[node3]}"
-    echo 'put k late' >&8
+    printf '%s\n' 'put k late' 'put k late --once id' >&8
     is_queued() { ss -xnpH | awk '$3 > 0' | grep -q "pid=${pids[node3]},"; }
     eventually is_queued
     ctl lease revoke "$(ctl leader l -o json | scalar lease)"
@@ -191,6 +191,10 @@ END
     done
     expect 65 ctl lock l -- distdbctl incr other --once a
     holds node1 n 1
+    for _ in first next; do
+        ctl put k v --once b --fence "$(ctl lock l -- printenv DISTDB_TOKEN)" -v
+    done >revisions
+    [ "$(uniq -c revisions | xargs)" = "2 $(ctl put k v --once b -v)" ]
 }
 
 @test "other modes, an explicit token and a daemon are not bound by a lost lock" {
@@ -250,7 +254,7 @@ END
     save_variables ctl lock l --
     for code in 0 6; do
         expect $code late distdbctl --node web put app/k v
-        expect $code late distdbctl --node web put app/k v --once a
+        expect $code late distdbctl --node web put app/k v --once "id$code"
         expect $code late distdbctl --node web txn 'put app/k v'
         ctl lock l -- true
     done
@@ -269,7 +273,37 @@ END
     [ "$(wc -l <logins)" = 2 ]
 }
 
-@test "a queue's worker, its job and register work under a lock, and are fenced by it" {
+@test "a worker that has lost its item writes nothing, and needs its lock too" {
+    for item in a b; do ctl queue push jobs $item; done
+    # The worker revokes its lease when it exits.
+    save_variables ctl queue take jobs --
+    for write in 'put k v' 'put k v --once id' 'incr n' 'queue push jobs c'; do
+        # shellcheck disable=SC2086
+        expect 6 late distdbctl $write
+        [[ $stderr == *'item may have passed'* ]]
+    done
+    expect 6 late distdbctl lock l -- distdbctl incr n
+    expect 6 late distdbctl put k v --fence "$(ctl lock l -- printenv DISTDB_TOKEN)"
+    save_variables ctl lock l --
+    # shellcheck disable=SC2016
+    expect 0 late distdbctl queue take jobs -- sh -c \
+        'distdbctl incr n; distdbctl lock l -- true; distdbctl incr n; [ $? = 6 ]'
+    holds node1 n 1
+    [ -z "$(ctl queue list jobs)" ]
+}
+
+@test "the field fences concerns only writes of keys in raft mode" {
+    ctl mode set causal/ causal
+    fences='"fences":{"token":1,"lease":"1a"}'
+    expect 6 ctl call incr "{\"key\":\"n\",$fences}"
+    expect 0 ctl call put "{\"key\":\"causal/k\",\"value\":\"v\",$fences}"
+    expect 0 ctl call get "{\"key\":\"n\",$fences}"
+    expect 0 ctl call txn "{\"then\":[{\"op\":\"get\",\"key\":\"n\"}],$fences}"
+    expect 0 ctl call lease_grant "{\"ttl_ms\":60000,\"lease\":\"1a\",$fences}"
+    expect 0 ctl call incr '{"key":"n","fences":{"lease":"1a"}}'
+}
+
+@test "a queue's worker and its job work under a lock, and are fenced by it, unlike register" {
     ctl lock l -- distdbctl queue push jobs a
     ctl queue push jobs b
     ctl lock l -- distdbctl queue take jobs -- distdbctl incr 'done'
@@ -279,5 +313,5 @@ END
     expect 6 late distdbctl queue take jobs -- distdbctl incr 'done'
     holds node1 'done' 1
     expect 0 late distdbctl register web address -- distdbctl list ''
-    [[ $output != *address* ]]
+    [[ $output == *address* ]]
 }

@@ -108,6 +108,13 @@ late_write_exits_with() {
     holds node1 n 1
 }
 
+@test "a process that outlives the job of a queue's item is free of the item" {
+    prepare_job
+    ctl queue push jobs item
+    ctl queue take jobs -- sh -c './late distdbctl incr n &' >/dev/null 2>&1
+    late_write_exits_with 0
+}
+
 @test "a batch that outlives its job goes on in order, under the lock that remains" {
     prepare_job
     mkfifo lines

@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use distdb_client::{Client, Config, Error, Lock, Put};
+use distdb_client::{Client, Config, Error, Lock};
 
 fn main() -> Result<(), Error> {
     let name = std::env::args().nth(1).unwrap_or_else(|| std::process::id().to_string());
@@ -18,8 +18,8 @@ fn main() -> Result<(), Error> {
             client.lock(Lock::election("primary", &name).ttl(Duration::from_secs(5)))?;
         println!("{name} leads with token {}", leadership.token());
         let reason = loop {
-            // The token makes the cluster refuse this write once there is a newer leader.
-            if let Err(error) = client.write(Put::new("worker", &name).fence(leadership.token())) {
+            // The cluster refuses a write of the guard's client once there is a newer leader.
+            if let Err(error) = leadership.client().put("worker", &name) {
                 break error;
             }
             if let Some(error) = leadership.wait_lost(Duration::from_secs(1)) {

@@ -11,7 +11,7 @@
 use std::convert::Infallible;
 
 use distdb_client::tokio::{Client, Follower};
-use distdb_client::{Config, Error, Lock, Put, Service};
+use distdb_client::{Config, Error, Lock, Service};
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Error> {
@@ -35,7 +35,7 @@ async fn migrate(client: &Client) -> Result<(), Error> {
     let lock = client.lock("migration").await?;
     if client.get("schema").await?.is_none() {
         // The token makes the cluster refuse this write if the lock has had a later holder.
-        client.write(Put::new("schema", "2").fence(lock.token())).await?;
+        lock.client().put("schema", "2").await?;
         println!("migrated");
     }
     lock.unlock().await

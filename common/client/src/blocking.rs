@@ -20,6 +20,7 @@ use distdb_protocol::client::retry::Awaits;
 use distdb_protocol::client::watch::{CONNECT_MAX, Watches};
 use distdb_protocol::client::{Error, Machine};
 use distdb_protocol::ops::failure::ErrorCode;
+use distdb_protocol::ops::fences::Fences;
 use distdb_protocol::ops::keys::{Delete, Incr, Selection};
 use distdb_protocol::ops::locks;
 use distdb_protocol::ops::reply::{self, ReplyLine};
@@ -32,7 +33,7 @@ use crate::config::{Config, UnixSocketTransport};
 use crate::election::Leader;
 use crate::key_value::{Entry, ListPager, Range, invalid, to_key};
 use crate::lease::Lock;
-use crate::raw::{self, Clock, Deadline};
+use crate::raw::{self, Clock, Deadline, WriteFences};
 use crate::shared_methods::{
     SharedSession, lock, methods, refuse_ambiguous, refuse_other_modes, result,
 };
@@ -49,6 +50,7 @@ pub struct Client {
     link: Mutex<UnixSocketNodeLink>,
     config: Config,
     session: SharedSession,
+    fences: WriteFences,
 }
 
 impl Client {
@@ -64,7 +66,13 @@ impl Client {
     /// Creates a client without connecting. The first request opens the connection.
     pub fn new(config: impl Into<Config>) -> Self {
         let config = config.into();
-        Self { link: Mutex::new(config.link()), session: SharedSession::new(&config), config }
+        let link = Mutex::new(config.link());
+        Self {
+            link,
+            session: SharedSession::new(&config),
+            fences: WriteFences::inherited(),
+            config,
+        }
     }
 
     /// Returns a clone of this client whose requests time out after `timeout`.
@@ -73,7 +81,8 @@ impl Client {
         // Create the clone with `new`, so that it gets its own client id. A node detects retries by
         // remembering the latest writes of each client id. With a shared id, one clone's writes
         // could push the other's out, whose retries would then be refused.
-        Self { session: self.session.clone(), ..Self::new(self.config.clone().timeout(timeout)) }
+        let client = Self::new(self.config.clone().timeout(timeout));
+        Self { session: self.session.clone(), fences: self.fences.clone(), ..client }
     }
 
     methods!(;);
@@ -142,6 +151,16 @@ impl Client {
         Ok(Observer { link, machine: Some(machine) })
     }
 
+    /// Returns a client with its own connection, whose writes are also fenced by `fences`.
+    fn fenced(&self, fences: Fences) -> Self {
+        Self {
+            link: Mutex::new(self.another()),
+            config: self.config.clone(),
+            session: self.session.clone(),
+            fences: self.fences.around(fences),
+        }
+    }
+
     fn another(&self) -> UnixSocketNodeLink {
         lock(&self.link).another()
     }
@@ -165,8 +184,7 @@ impl Client {
             return Err(invalid(ErrorCode::Timeout, message));
         }
         let is_of_session = self.session.prepare(&mut call);
-        let attempts = link.attempts(call, deadline);
-        let outcome = link.run(attempts);
+        let outcome = link.run_fenced(call, &self.fences, deadline);
         if is_of_session {
             self.session.record(&outcome);
         }

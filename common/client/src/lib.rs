@@ -2,7 +2,7 @@
 //! socket of a node on the same machine.
 //!
 //! ```no_run
-//! use distdb_client::{Client, Config, Put, Watch};
+//! use distdb_client::{Client, Config, Watch};
 //!
 //! # fn main() -> Result<(), distdb_client::Error> {
 //! let client = Client::connect(Config::from_env()?)?; // or a socket's path
@@ -12,7 +12,7 @@
 //! }
 //!
 //! let lock = client.lock("deploy")?; // renewed in the background
-//! client.write(Put::new("config/color", "green").fence(lock.token()))?;
+//! lock.client().put("config/color", "green")?; // fails if the lock has had a later holder
 //! lock.unlock()?;
 //!
 //! for changes in client.watch(Watch::prefix("config/").from(revision + 1))? {
@@ -84,6 +84,23 @@
 //! ```
 //!
 //! A daemon of 0.8.0 does not say what it leaves out, so these methods then return the part.
+//!
+//! # Fencing
+//!
+//! A process can be paused, and go on writing after its lock or its item has passed to another. So
+//! write through [`LockGuard::client`], [`OnceGuard::client`] or [`QueueItem::client`]. The cluster
+//! refuses the late writes of such a client, and of its clones and queues, with an error that
+//! [is fenced](Error::is_fenced).
+//!
+//! In a program that runs under `distdbctl lock`, `elect`, `once` or `queue take`, every client is
+//! fenced by that job, as `distdbctl` is. To opt out, start the program without the variable
+//! `DISTDB_FENCES`.
+//!
+//! - Fences concern only writes of keys in raft mode, in the cluster of the lock or the item.
+//! - The innermost lock and the innermost item must both hold. A token that is given to
+//!   [`Put::fence`] or [`Txn::fence`] takes the place of that lock.
+//! - The renewal, release and outcome of a guard, and the key of a [`Registration`], are not fenced
+//!   by an enclosing lock or item.
 //!
 //! # When nodes fail
 //!

@@ -125,6 +125,12 @@ macro_rules! once_methods {
                 self.lock.token()
             }
 
+            /// Returns a client whose writes are fenced by the job's lock, as those of
+            /// [`LockGuard::client`] are.
+            pub fn client(&self) -> &Client {
+                self.lock.client()
+            }
+
             /// Returns the lease under which the job's lock is held.
             pub fn lease(&self) -> &Lease {
                 self.lock.lease()

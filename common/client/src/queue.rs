@@ -120,6 +120,7 @@ macro_rules! queue_methods {
             job: Job,
             lease: Lease,
             driver: $driver,
+            client: Client,
         }
 
         impl QueueItem {
@@ -141,6 +142,12 @@ macro_rules! queue_methods {
             /// Returns the number of this try, counting from 1.
             pub fn attempt(&self) -> u32 {
                 u32::try_from(self.job.attempt).unwrap_or(1)
+            }
+
+            /// Returns a client whose writes of keys in raft mode are fenced by the item's lease.
+            /// Once that has ended, they fail with an error that [is fenced](Error::is_fenced).
+            pub fn client(&self) -> &Client {
+                &self.client
             }
 
             /// Returns the lease under which the item is held.

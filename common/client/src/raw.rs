@@ -2,6 +2,7 @@
 //! own programs, and are not part of the stable interface.
 //!
 //! - [`Link`] sends requests, with or without retries or pipelined, and runs a watch or a lease.
+//! - [`WriteFences`] knows the locks and queue items that a client works under.
 //! - [`PipelinedRequestWriter`] feeds a link's pipeline from another thread.
 //! - [`ReplyCountingConnection`] only counts replies, for load generators.
 //! - [`LeasedKeyDriver`] keeps a key under a lease.
@@ -11,6 +12,7 @@ mod acquire;
 mod clock;
 mod connection;
 pub mod discovery;
+mod fence;
 mod lease_marker;
 mod leased_key;
 mod link;
@@ -21,6 +23,9 @@ mod socket;
 pub use acquire::turn_acquire;
 pub use clock::{Clock, Deadline, poll_timeout};
 pub use connection::{Channel, Connection, ReceiveError};
+#[cfg(feature = "tokio")]
+pub(crate) use fence::parse_answer;
+pub use fence::{FencedLink, WriteFences, ended_job_address};
 pub use leased_key::LeasedKeyDriver;
 pub use link::{Link, Transport};
 #[cfg(feature = "tokio")]

@@ -12,6 +12,7 @@
 //! ```
 
 mod driver;
+mod fence;
 mod follow;
 mod lease;
 mod link;
@@ -22,6 +23,8 @@ mod queue;
 mod register;
 mod streams;
 
+#[doc(hidden)]
+pub use fence::BlockFence;
 pub use follow::Follower;
 pub use lease::{Lease, LockGuard};
 #[doc(hidden)]
@@ -49,7 +52,7 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 use crate::config::Config;
 use crate::key_value::{Entry, ListPager, Range, invalid, to_key};
 use crate::lease::Lock;
-use crate::raw::{Clock, Deadline};
+use crate::raw::{Clock, Deadline, WriteFences};
 use crate::shared_methods::{SharedSession, methods, refuse_ambiguous, refuse_other_modes};
 use crate::tokio::pool::ConnectionPool;
 use crate::watch::{Watch, WatchSubscription};
@@ -66,6 +69,9 @@ pub struct Client {
     pool: Arc<ConnectionPool>,
     policy: Policy,
     session: SharedSession,
+    fences: WriteFences,
+    /// The enclosing `with` blocks of a Python program, the outermost first.
+    blocks: Vec<Arc<BlockFence>>,
 }
 
 impl Client {
@@ -83,7 +89,8 @@ impl Client {
         let config = config.into();
         let policy = config.policy();
         let session = SharedSession::new(&config);
-        Self { pool: Arc::new(ConnectionPool::new(config)), policy, session }
+        let pool = Arc::new(ConnectionPool::new(config));
+        Self { pool, policy, session, fences: WriteFences::inherited(), blocks: Vec::new() }
     }
 
     /// Returns a clone of this client whose requests time out after `timeout`.
@@ -185,7 +192,11 @@ impl Client {
         mut call: Call,
     ) -> Result<(ReplyLine<R>, Vec<u8>), Error> {
         let is_of_session = self.session.prepare(&mut call);
-        let outcome = self.pool.run(call, self.policy).await;
+        let outcome = if self.may_fence(&call) {
+            Box::pin(self.run_fenced(call)).await
+        } else {
+            self.pool.run(call, self.policy).await
+        };
         if is_of_session {
             self.session.record(&outcome);
         }

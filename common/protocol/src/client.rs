@@ -6,6 +6,7 @@
 //! - [`pages`] continues a list at the revision of its first page.
 //! - [`txn`] chooses the operation for a transaction, and converts its answer to one common form.
 //! - [`prefix`] decides what a prefix without a final slash means.
+//! - [`fence`] makes a write depend on the lock and the queue item that its sender works under.
 //! - [`pipeline`] keeps many requests in flight on one connection.
 //! - [`watch`], [`lease`] and [`lock`] survive the loss of a connection. Each is a [`Machine`],
 //!   which takes protocol lines and the time, and returns requests and events.
@@ -30,6 +31,8 @@ pub mod decode;
 #[doc(hidden)] // Only for distdb's own clients.
 pub mod driver;
 mod error;
+#[doc(hidden)] // Only for distdb's own clients.
+pub mod fence;
 #[doc(hidden)] // Only for distdb's own clients.
 pub mod follow;
 pub mod lease;

@@ -9,7 +9,7 @@
 pub(crate) mod clock_warning;
 pub(crate) mod connection;
 pub(crate) mod decode;
-pub(crate) mod fence;
+mod fence;
 mod route;
 pub(crate) mod session;
 pub(crate) mod sockets;
@@ -21,7 +21,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use distdb_client::raw::{self, Clock, Link};
+use distdb_client::raw::{self, Clock, Link, WriteFences};
 use distdb_protocol::client::acquire::{self, Acquire};
 use distdb_protocol::client::driver::Driver;
 use distdb_protocol::client::retry::Awaits;
@@ -36,8 +36,6 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 
 use crate::connect::client::connection::NodeConnection;
 use crate::connect::client::decode::{reply, result};
-use crate::connect::client::fence::inherited_locks::LockLocation;
-use crate::connect::client::fence::{FencePlan, WriteFence};
 use crate::connect::client::route::NodeConnector;
 use crate::connect::client::session::file::SessionFile;
 use crate::error::{CliError, CliErrorCode, LocalErrorCode};
@@ -63,7 +61,7 @@ pub(crate) struct CliNodeClient {
     pub(crate) globals: Arc<GlobalFlags>,
     link: Link<NodeConnector>,
     session: Option<SessionFile>,
-    fence: WriteFence,
+    fences: WriteFences,
 }
 
 impl CliNodeClient {
@@ -109,7 +107,7 @@ impl CliNodeClient {
     pub(crate) fn another(&self) -> Self {
         let globals = Arc::clone(&self.globals);
         let session = self.session.clone();
-        Self { globals, link: self.link.another(), session, fence: self.fence.clone() }
+        Self { globals, link: self.link.another(), session, fences: self.fences.clone() }
     }
 
     fn of(globals: GlobalFlags, purpose: ClientPurpose, sockets: Vec<PathBuf>) -> Self {
@@ -122,7 +120,7 @@ impl CliNodeClient {
             guards_writes: purpose == ClientPurpose::Command,
         };
         let link = Link::new(route, sockets, policy);
-        Self { globals, link, session: None, fence: WriteFence::inherited() }
+        Self { globals, link, session: None, fences: WriteFences::inherited() }
     }
 
     pub(crate) fn has_session(&self) -> bool {
@@ -197,7 +195,8 @@ impl CliNodeClient {
         if let Some((_, seen)) = &session {
             seen.tell(&mut call.request);
         }
-        let outcome = self.run_fenced(call, self.deadline())?;
+        let outcome = self.link.run_fenced::<IgnoredAny>(call, &self.fences, self.link.deadline());
+        let outcome = outcome.map(|(_, line)| line);
         if let Some((file, before)) = session {
             let seen = outcome.as_ref().map_or_else(Seen::by, |line| Seen::of(line));
             let seen = seen.map_err(CliError::from);
@@ -216,112 +215,9 @@ impl CliNodeClient {
         request: &Request,
         deadline: Deadline,
     ) -> Result<R, CliError> {
-        result(&self.run_fenced(Call::new(request.clone()), deadline)??)
-    }
-
-    /// Sends `call` with retries, fenced if this process is under a lock. The outer error means
-    /// that nothing was written.
-    fn run_fenced(
-        &mut self,
-        call: Call,
-        deadline: Deadline,
-    ) -> Result<Result<Vec<u8>, Error>, CliError> {
-        let mut plan = self.fence.plan(&mut self.link, &call, deadline)?;
-        if let FencePlan::Fenced(fenced) = plan {
-            let error = match self.link.run::<IgnoredAny>(self.link.attempts(*fenced, deadline)) {
-                Ok((_, line)) => return Ok(Ok(fence::in_original_form(&call.request, line))),
-                Err(error) => error,
-            };
-            let refusal = error.clone().into();
-            if self.fence.drop_freed_after(&refusal) {
-                return self.run_fenced(call, deadline);
-            }
-            let Some(next) = fence::after_refusal(&call.request, &refusal) else {
-                return Ok(Err(error));
-            };
-            plan = next;
-        }
-        if plan == FencePlan::CheckFirst {
-            self.fence.check(&mut self.link, deadline)?;
-        }
-        Ok(self.link.run::<IgnoredAny>(self.link.attempts(call, deadline)).map(|(_, line)| line))
-    }
-
-    /// Whether this process runs under a lock that may be in this client's cluster.
-    pub(crate) fn may_fence(&self) -> bool {
-        self.fence.may_apply()
-    }
-
-    /// Under a lock, learns which writes can be fenced. A pipeline needs to know that in advance,
-    /// because a write that is sent again would fall behind later ones.
-    pub(crate) fn prepare_fence(&mut self) -> Result<(), CliError> {
-        let deadline = self.deadline();
-        self.fence.read_status(&mut self.link, deadline)
-    }
-
-    /// Decides how to send `call`, for a caller that sends lines itself.
-    pub(crate) fn plan_fence(&mut self, call: &Call) -> Result<FencePlan, CliError> {
-        let deadline = self.deadline();
-        self.fence.plan(&mut self.link, call, deadline)
-    }
-
-    /// Fails if the lock that this process runs under has had a later holder.
-    pub(crate) fn check_fence(&mut self) -> Result<(), CliError> {
-        let deadline = self.deadline();
-        self.fence.check(&mut self.link, deadline)
-    }
-
-    /// Whether this client has found that this process is free of a lock that it started under.
-    pub(crate) fn has_dropped_lock(&self) -> bool {
-        self.fence.has_dropped_lock()
-    }
-
-    /// Returns the answer to `original`, given `line`, the answer to its fenced form. If the node
-    /// has refused only that form, or a token that this process is free of, this sends `original`.
-    pub(crate) fn finish_fenced(
-        &mut self,
-        original: &Call,
-        line: Vec<u8>,
-    ) -> Result<Vec<u8>, CliError> {
-        // Spare a pipeline the parsing of each successful reply.
-        let may_have_failed = memchr::memmem::find(&line, b"\"error\"").is_some();
-        let Some(Err(error)) = may_have_failed.then(|| result::<IgnoredAny>(&line)) else {
-            return Ok(fence::in_original_form(&original.request, line));
-        };
-        // Another client has planned the write, and still uses the locks that this one has dropped.
-        self.fence.drop_freed_after(&error);
-        if error.fenced && self.fence.has_dropped_lock() {
-            return self.resend(original);
-        }
-        let Some(plan) = fence::after_refusal(&original.request, &error) else { return Ok(line) };
-        if plan == FencePlan::CheckFirst {
-            // Asks for the cluster's id, in case another client has planned the write.
-            self.plan_fence(original)?;
-            self.check_fence()?;
-        }
-        self.call_once(original, self.deadline())
-    }
-
-    /// Sends a pipeline's write again, under the locks that this process is not free of.
-    fn resend(&mut self, original: &Call) -> Result<Vec<u8>, CliError> {
-        match self.plan_fence(original)? {
-            FencePlan::Fenced(fenced) => {
-                let line = self.call_once(&fenced, self.deadline())?;
-                return match result::<IgnoredAny>(&line) {
-                    Err(error) if self.fence.drop_freed_after(&error) => self.resend(original),
-                    Ok(_) | Err(_) => Ok(fence::in_original_form(&original.request, line)),
-                };
-            }
-            FencePlan::CheckFirst => self.check_fence()?,
-            FencePlan::Unfenced => {}
-        }
-        self.call_once(original, self.deadline())
-    }
-
-    /// Asks the node which cluster has the locks that this client acquires.
-    pub(crate) fn lock_location(&mut self) -> Result<LockLocation, CliError> {
-        let deadline = self.deadline();
-        fence::locate(&mut self.link, deadline)
+        let (reply, _) =
+            self.link.run_fenced(Call::new(request.clone()), &self.fences, deadline)?;
+        Ok(reply.result.expect("a success has a result"))
     }
 
     /// Loads the session, if one is named, and checks that it belongs to this cluster.

@@ -93,7 +93,10 @@ pub(crate) fn run<S: PipelineRequestSource>(
 ) -> Result<(), CliError> {
     let mut client = CliNodeClient::new(globals)?;
     let session = client.session()?.map(PipelinedSession::begin).map(Arc::new);
-    client.prepare_fence()?;
+    if client.has_fences() {
+        // Ask now, so that the sending thread needs no connection of its own for that.
+        client.cluster_id()?;
+    }
     let writer =
         PipelinedRequestWriter::of(client.connect(Awaits::Known, client.deadline())?.connection());
     let writer = writer.map_err(|error| unreadable(&error))?;
@@ -127,13 +130,13 @@ fn take_all<T>(
         let outcome = match next {
             InFlightPipelineLine::Refused(refused) => PipelineLineOutcome::Refused(refused),
             InFlightPipelineLine::Unreadable(error) => return Err(error),
-            InFlightPipelineLine::Sent { id, known, may_change, original } => {
+            InFlightPipelineLine::Sent { id, known, may_change, fenced } => {
                 let reply = answers
                     .client
                     .answer(id, || save_and_flush(answers.session.as_deref(), output));
-                let reply = match original {
-                    Some(call) => {
-                        reply.and_then(|line| answers.resender.finish_fenced(&call, line))
+                let reply = match fenced.as_deref() {
+                    Some((original, sent)) => {
+                        reply.and_then(|line| answers.resender.finish_fenced(original, sent, line))
                     }
                     None => reply,
                 };
@@ -177,7 +180,7 @@ fn with_unanswered_lines<T>(
 /// The receiving half of a pipeline, which reads the node's replies in input order.
 struct PipelineReplyReceiver {
     client: CliNodeClient,
-    /// Sends a write whose fenced form the node has refused. It connects only if that happens.
+    /// Repeats a refused write if this process has been freed of its job. It connects only then.
     resender: CliNodeClient,
     /// Notifies the pipeline's sending thread each time a reply has been read.
     answered: mpsc::Sender<()>,

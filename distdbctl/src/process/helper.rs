@@ -7,7 +7,7 @@
 pub(crate) mod check_guard;
 pub(crate) mod death_signal;
 pub(crate) mod descendants;
-pub(crate) mod ended_guard;
+pub(super) mod ended_guard;
 pub(crate) mod guard;
 
 use std::collections::BTreeMap;

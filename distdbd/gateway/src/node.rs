@@ -100,7 +100,8 @@ impl NodeHandle {
             term: status.term.into(),
             revision: status.revision.into(),
             was_quota_refused: AtomicBool::new(false),
-            lanes: std::array::from_fn(|_| Client::new(settings.config.clone())),
+            // The writes are those of etcd's clients, even if the gateway runs under a lock.
+            lanes: std::array::from_fn(|_| Client::new(settings.config.clone()).unfenced()),
             puts: PendingBatches::default(),
             reads: PendingBatches::default(),
             feed_pool: WatchFeedPool::new(settings.config.clone(), settings.progress_interval),

@@ -9,7 +9,7 @@ use distdb_protocol::ops::status::Status;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
 use crate::blocking::{Client, UnixSocketNodeLink};
-use crate::raw::Deadline;
+use crate::raw::{Deadline, WriteFences};
 use crate::shared_methods::{SharedSession, result};
 
 /// A driver with a connection of its own, so that a guard need not borrow its client.
@@ -17,22 +17,31 @@ use crate::shared_methods::{SharedSession, result};
 pub(super) struct BlockingDriver {
     pub(super) link: UnixSocketNodeLink,
     session: SharedSession,
+    fences: WriteFences,
 }
 
 impl BlockingDriver {
     pub(super) fn of(client: &Client) -> Self {
-        Self { link: client.another(), session: client.session.clone() }
+        Self {
+            link: client.another(),
+            session: client.session.clone(),
+            fences: client.fences.clone(),
+        }
     }
 
     pub(super) fn another(&self) -> Self {
-        Self { link: self.link.another(), session: self.session.clone() }
+        Self {
+            link: self.link.another(),
+            session: self.session.clone(),
+            fences: self.fences.clone(),
+        }
     }
 }
 
 impl Driver for BlockingDriver {
     async fn send(&mut self, mut call: Call) -> Result<Vec<u8>, Error> {
         let is_of_session = call.request.is_write() && self.session.prepare(&mut call);
-        let outcome = self.link.run::<IgnoredAny>(self.link.attempts(call, self.link.deadline()));
+        let outcome = self.link.run_fenced::<IgnoredAny>(call, &self.fences, self.link.deadline());
         if is_of_session {
             self.session.record(&outcome);
         }

@@ -7,16 +7,16 @@ use distdb_protocol::client::acquire::{Acquire, Event};
 use distdb_protocol::client::lease::KeepAlive;
 use distdb_protocol::client::{Error, Machine};
 use distdb_protocol::identity::LeaseId;
+use distdb_protocol::ops::fences::Fences;
 use distdb_protocol::ops::reply::Revoked;
 
-use crate::blocking::Client;
 use crate::blocking::background::{self, StopOnDrop, StopRequest};
-use crate::blocking::{UnixSocketNodeLink, wait_for};
+use crate::blocking::{Client, UnixSocketNodeLink, wait_for};
 use crate::lease::{self, LeaseValidity, Lock};
 use crate::raw::{Clock, Deadline, turn_acquire};
 use crate::shared_methods::lock;
 
-/// A lease that is renewed in the background, created by [`Client::lease`](crate::Client::lease).
+/// A lease that is renewed in the background, created by [`Client::lease`].
 ///
 /// Dropping a `Lease` revokes it, which removes the keys that are attached to it.
 #[derive(Debug)]
@@ -68,13 +68,13 @@ impl Lease {
     }
 }
 
-/// A guard that holds a cluster-wide lock, created by [`Client::lock`](crate::Client::lock).
+/// A guard that holds a cluster-wide lock, created by [`Client::lock`].
 ///
 /// Dropping the guard releases the lock.
 ///
 /// A process can be paused at any time, even right after [`LockGuard::check`], and lose the lock
-/// meanwhile. So pass [`LockGuard::token`] to the resource that the lock protects, and let the
-/// resource refuse tokens that are older than the newest it has seen.
+/// meanwhile. So write keys through [`LockGuard::client`]. Pass [`LockGuard::token`] to any other
+/// resource that the lock protects, and let it refuse tokens older than the newest it has seen.
 ///
 /// If another client revokes the lock's lease, the guard notices at the next renewal. If another
 /// client releases the lock with the operation `unlock`, the guard does not notice, and only the
@@ -84,12 +84,19 @@ impl Lease {
 pub struct LockGuard {
     lease: Lease,
     token: u64,
+    client: Client,
 }
 
 impl LockGuard {
     /// Returns the fencing token. Each later holder of the lock gets a higher token.
     pub fn token(&self) -> u64 {
         self.token
+    }
+
+    /// Returns a client whose writes of keys in raft mode are fenced by this lock. Once the lock has
+    /// passed to a later holder, they fail with an error that [is fenced](Error::is_fenced).
+    pub fn client(&self) -> &Client {
+        &self.client
     }
 
     /// Returns the lease under which the lock is held.
@@ -156,7 +163,8 @@ pub(super) fn acquire(client: &Client, lock: &Lock) -> Result<LockGuard, Error> 
     let link = client.another();
     let acquire = lock.acquire(&client.config, link.policy())?;
     let (lease, token) = hold(link, acquire, lock.ttl)?;
-    Ok(LockGuard { lease, token: token.expect("a lock was wanted") })
+    let token = token.expect("a lock was wanted");
+    Ok(LockGuard { lease, token, client: client.fenced(Fences::of_token(token)) })
 }
 
 /// Runs `acquire` to its end. Returns the lease, and the token of its lock, if it has one.

@@ -8,9 +8,11 @@ use distdb_protocol::client::driver::{Driver, run_blocking};
 use distdb_protocol::client::queue::{self, Job, QueueKeys, TakeDriver};
 use distdb_protocol::client::watch::{Event, Watches};
 use distdb_protocol::identity::LeaseId;
-use distdb_protocol::ops::request::{Call, OnceId};
+use distdb_protocol::ops::fences::Fences;
+use distdb_protocol::ops::request::OnceId;
 use distdb_protocol::time::Time;
 use distdb_protocol::value::Value;
+use serde::de::IgnoredAny;
 
 use crate::blocking::driver::BlockingDriver;
 use crate::blocking::{Client, Lease, UnixSocketNodeLink, lease, next_event};
@@ -26,7 +28,8 @@ impl Client {
     ///
     /// Fails unless `name` has 1 to 256 bytes, and no slash or control character.
     pub fn queue(&self, name: &str) -> Result<Queue, Error> {
-        Ok(Queue { keys: QueueKeys::named(name)?, driver: Mutex::new(BlockingDriver::of(self)) })
+        let driver = Mutex::new(BlockingDriver::of(self));
+        Ok(Queue { keys: QueueKeys::named(name)?, driver, client: self.fenced(Fences::default()) })
     }
 }
 
@@ -37,6 +40,8 @@ impl Client {
 pub struct Queue {
     keys: QueueKeys,
     driver: Mutex<BlockingDriver>,
+    /// The origin of the items' clients. It never connects.
+    client: Client,
 }
 
 impl Queue {
@@ -52,9 +57,12 @@ impl Queue {
         let Worker { mut driver, lease, .. } = worker;
         for request in take.withdrawal() {
             // If this fails, other workers overtake this one after a second or two.
-            let _ = run_blocking(driver.send(Call::new(request)));
+            let _ = run_blocking(driver.conclude::<IgnoredAny>(request, Duration::ZERO));
         }
-        Ok(job?.map(|job| QueueItem { job, lease: lease.expect("an item has a lease"), driver }))
+        let Some(job) = job? else { return Ok(None) };
+        let lease = lease.expect("an item has a lease");
+        let client = self.client.fenced(Fences::of_lease(lease.id()));
+        Ok(Some(QueueItem { job, lease, driver, client }))
     }
 
     fn add(&self, value: Value, once: Option<OnceId>) -> Result<String, Error> {

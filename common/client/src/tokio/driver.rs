@@ -43,6 +43,7 @@ impl Driver for TokioDriver {
         request: Request,
         ttl: Duration,
     ) -> Result<R, Error> {
-        self.0.with_timeout(self.0.policy.timeout.max(ttl)).request_result(request).await
+        let client = self.0.unfenced().with_timeout(self.0.policy.timeout.max(ttl));
+        client.request_result(request).await
     }
 }

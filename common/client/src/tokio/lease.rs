@@ -8,6 +8,7 @@ use distdb_protocol::client::lease::KeepAlive;
 use distdb_protocol::client::retry::Awaits;
 use distdb_protocol::client::{Error, Machine};
 use distdb_protocol::identity::LeaseId;
+use distdb_protocol::ops::fences::Fences;
 use distdb_protocol::ops::reply::Revoked;
 use distdb_protocol::ops::request::{Call, Request};
 use serde::de::IgnoredAny;
@@ -91,8 +92,8 @@ impl Lease {
 /// Dropping the guard releases the lock in the background, by revoking its [`Lease`].
 ///
 /// A process can be paused at any time, even right after [`LockGuard::check`], and lose the lock
-/// meanwhile. So pass [`LockGuard::token`] to the resource that the lock protects, and let the
-/// resource refuse tokens that are older than the newest it has seen.
+/// meanwhile. So write keys through [`LockGuard::client`]. Pass [`LockGuard::token`] to any other
+/// resource that the lock protects, and let it refuse tokens older than the newest it has seen.
 ///
 /// If another client revokes the lock's lease, the guard notices at the next renewal. If another
 /// client releases the lock with the operation `unlock`, the guard does not notice, and only the
@@ -102,12 +103,19 @@ impl Lease {
 pub struct LockGuard {
     lease: Lease,
     token: u64,
+    client: Client,
 }
 
 impl LockGuard {
     /// Returns the fencing token. Each later holder of the lock gets a higher token.
     pub fn token(&self) -> u64 {
         self.token
+    }
+
+    /// Returns a client whose writes of keys in raft mode are fenced by this lock. Once the lock has
+    /// passed to a later holder, they fail with an error that [is fenced](Error::is_fenced).
+    pub fn client(&self) -> &Client {
+        &self.client
     }
 
     /// Returns the lease under which the lock is held.
@@ -160,7 +168,7 @@ impl Drop for RevokeLeaseOnDrop {
 /// Sends `requests` one after the other in the background, for a value that is being dropped. Each
 /// must be safe to repeat. Failures are ignored, as a lease expires by itself.
 pub(super) fn clean_up(client: &Client, requests: Vec<Request>) {
-    let cleanup = PendingCleanup { requests: requests.into(), client: client.clone() };
+    let cleanup = PendingCleanup { requests: requests.into(), client: client.unfenced() };
     match Handle::try_current() {
         Ok(runtime) if !cleanup.requests.is_empty() => drop(runtime.spawn(cleanup.run())),
         Ok(_) | Err(_) => drop(cleanup),
@@ -217,7 +225,8 @@ pub(super) async fn grant(client: &Client, ttl: Duration) -> Result<Lease, Error
 
 pub(super) async fn acquire(client: &Client, lock: &Lock) -> Result<LockGuard, Error> {
     let (lease, token) = hold(client, lock.acquire(&client.pool.config, client.policy)?).await?;
-    Ok(LockGuard { lease, token: token.expect("a lock was wanted") })
+    let token = token.expect("a lock was wanted");
+    Ok(LockGuard { lease, token, client: client.fenced(Fences::of_token(token)) })
 }
 
 /// Runs `acquire` to its end. Returns the lease, and the token of its lock, if it has one.

@@ -7,9 +7,11 @@ use distdb_protocol::client::driver::Driver;
 use distdb_protocol::client::queue::{self, Job, QueueKeys, TakeDriver};
 use distdb_protocol::client::watch::{Event, Watches};
 use distdb_protocol::identity::LeaseId;
-use distdb_protocol::ops::request::{Call, OnceId};
+use distdb_protocol::ops::fences::Fences;
+use distdb_protocol::ops::request::OnceId;
 use distdb_protocol::time::Time;
 use distdb_protocol::value::Value;
+use serde::de::IgnoredAny;
 use tokio::time::timeout_at;
 
 use crate::key_value::to_value;
@@ -56,13 +58,15 @@ impl Queue {
         let Some(job) = taking.take.next(&mut taking.worker, options.wait).await? else {
             // Leave the line of idle workers now, or the caller's next call would wait behind this.
             for request in taking.take.withdrawal() {
-                let _ = taking.worker.driver.send(Call::new(request)).await;
+                let _ = taking.worker.driver.conclude::<IgnoredAny>(request, Duration::ZERO).await;
             }
             taking.take.on_withdrawn(&mut taking.worker);
             return Ok(None);
         };
         let lease = taking.worker.lease.take().expect("an item has a lease");
-        Ok(Some(QueueItem { job, lease, driver: TokioDriver::of(client) }))
+        let driver = TokioDriver::of(client);
+        let client = client.fenced(Fences::of_lease(lease.id()));
+        Ok(Some(QueueItem { job, lease, driver, client }))
     }
 
     async fn add(&self, value: Value, once: Option<OnceId>) -> Result<String, Error> {

@@ -33,6 +33,7 @@ pub trait Driver {
 
     /// Sends a request that stores the result of work done under a lease. It is retried for at
     /// least the lease's `ttl`, because without a stored result the work would be done again.
+    /// Unlike a write through [`Self::send`], it is not fenced by an enclosing lock or item.
     async fn conclude<R: DeserializeOwned>(
         &mut self,
         request: Request,

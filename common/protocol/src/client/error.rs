@@ -81,8 +81,9 @@ impl Error {
         self.details.floor.map(Into::into)
     }
 
-    /// Returns whether the write was refused because its fencing token is not valid. The code is
-    /// `condition_failed`, as for a false condition, but a retry with the same token fails too.
+    /// Returns whether the write was refused because its lock has passed to a later holder, or its
+    /// queue item is lost. The code is `condition_failed`, as for a false condition, but a retry
+    /// fails too.
     pub fn is_fenced(&self) -> bool {
         self.details.fenced
     }

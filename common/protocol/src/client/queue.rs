@@ -78,16 +78,19 @@ impl QueueKeys {
         key.as_str().strip_prefix(&self.prefix)?.split_inclusive('/').next()
     }
 
-    /// Allocates an item id that sorts after all earlier ones. A repeat with the same `once` gets
-    /// the same id.
+    /// Returns the request that allocates an item id which sorts after all earlier ones.
+    fn id_allocation(&self) -> Request {
+        Request::Incr(Incr::new(self.key("last", "")))
+    }
+
+    /// Allocates an item id. A repeat with the same `once` gets the same id.
     async fn next_id(
         &self,
         driver: &mut impl Driver,
         once: Option<OnceId>,
     ) -> Result<String, Error> {
-        let incr = Request::Incr(Incr::new(self.key("last", "")));
-        let count: Count = decode::result(&driver.send(Call { once, ..Call::new(incr) }).await?)?;
-        Ok(Self::id_of(count.value))
+        let incr = Call { once, ..Call::new(self.id_allocation()) };
+        Ok(Self::id_of(decode::result::<Count>(&driver.send(incr).await?)?.value))
     }
 
     fn id_of(number: i64) -> String {

@@ -14,7 +14,7 @@ use serde::de::DeserializeOwned;
 use crate::client::decode;
 use crate::client::error::{Error, ErrorKind};
 use crate::client::policy::{Patience, Policy};
-use crate::modes::{Mode, ModeTable};
+use crate::modes::{Mode, ModeRow, ModeTable};
 use crate::ops::agents::AGENT;
 use crate::ops::failure::{Applied, ErrorCode, Failure};
 use crate::ops::keys::Selection;
@@ -318,6 +318,10 @@ fn default_patience(request: &Request) -> Patience {
 
 /// Extracts the mode table from a node's status. Returns `None` if the rows are not a valid table.
 pub fn modes_of(status: &Status) -> Option<ModeTable> {
-    let rows = status.modes.iter().map(|row| row.rule().map(|rule| (row.prefix.clone(), rule)));
+    mode_table(&status.modes)
+}
+
+pub(super) fn mode_table(rows: &[ModeRow]) -> Option<ModeTable> {
+    let rows = rows.iter().map(|row| row.rule().map(|rule| (row.prefix.clone(), rule)));
     rows.collect::<Option<_>>().and_then(ModeTable::from_rows)
 }

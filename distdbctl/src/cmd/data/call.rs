@@ -9,7 +9,6 @@ use serde::Deserialize;
 use serde_json::{Map, Value};
 
 use crate::cmd::printing::truncation;
-use crate::connect::client::fence::FencePlan;
 use crate::connect::client::{CliNodeClient, Deadline, decode};
 use crate::error::CliError;
 use crate::error::exit::CliExitCode;
@@ -85,16 +84,10 @@ fn exchange(
     may_change: bool,
     deadline: Deadline,
 ) -> Result<Vec<u8>, CliError> {
-    if let Ok(call) = requests::Call::parse(line) {
-        match client.plan_fence(&call)? {
-            FencePlan::Unfenced => {}
-            FencePlan::CheckFirst => client.check_fence()?,
-            FencePlan::Fenced(fenced) => {
-                client.send_line(&fenced.to_line(), may_change, deadline)?;
-                let reply = client.receive(deadline)?;
-                return client.finish_fenced(&call, reply);
-            }
-        }
+    if let Ok(call) = requests::Call::parse(line)
+        && client.may_fence(&call)
+    {
+        return client.call_fenced_once(&call);
     }
     client.send_line(line, may_change, deadline)?;
     client.receive(deadline)

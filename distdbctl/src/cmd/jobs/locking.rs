@@ -14,11 +14,13 @@ pub(crate) use distdb_client::raw::host_and_pid;
 
 use std::time::Duration;
 
-use distdb_client::raw::Clock;
+use distdb_client::raw::{Clock, WriteFences};
 use distdb_protocol::client::acquire::{Acquire, Event};
 use distdb_protocol::client::lock::LockSpec;
+use distdb_protocol::identity::ClusterId;
 use distdb_protocol::key::Key;
 use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::fences::Fences;
 use distdb_protocol::ops::reply::Claimed;
 use nix::sys::signal::Signal;
 
@@ -27,7 +29,6 @@ use crate::cmd::jobs::locking::held_lease::HeldLease;
 use crate::cmd::jobs::locking::stdin_hold::HoldingStdin;
 use crate::cmd::jobs::locking::supervised_child::{ChildContext, ChildOutcome, SupervisedChild};
 use crate::connect::client::CliNodeClient;
-use crate::connect::client::fence::inherited_locks::{self, LockLocation};
 use crate::error::exit::CliExitCode;
 use crate::error::{CliError, CliErrorCode, LocalErrorCode};
 use crate::files::inherited;
@@ -43,7 +44,7 @@ use crate::process::waiting;
 pub(crate) struct AcquiredLock {
     pub(crate) held_lease: HeldLease,
     pub(crate) token: u64,
-    location: LockLocation,
+    cluster: ClusterId,
     pub(crate) signals: &'static UnixSignalReader,
 }
 
@@ -54,12 +55,12 @@ impl AcquiredLock {
         command: UserCommand<'_>,
         style: StderrMessageStyle,
     ) -> Result<ChildOutcome, CliError> {
-        let Self { held_lease, token, location, signals } = self;
+        let Self { held_lease, token, cluster, signals } = self;
         let job_id = rand::random();
         let variables = &[
             ("DISTDB_TOKEN", token.to_string()),
             ("DISTDB_LEASE", held_lease.id.to_string()),
-            inherited_locks::variable(*location, *token, job_id),
+            WriteFences::variable(*cluster, Fences::of_token(*token), job_id),
         ];
         let context = ChildContext { variables, job_id: Some(job_id), ..ChildContext::default() };
         let child = SupervisedChild::begin(command, context, held_lease.deadlines(), style)?;
@@ -139,9 +140,9 @@ pub(crate) fn get(
     let mut signals = None;
     let outcome = wait_for_lock(&mut pending, &mut signals, output);
     let held_lease = pending.into_lease();
-    if let Ok(Some((token, location))) = outcome {
+    if let Ok(Some((token, cluster))) = outcome {
         let (held_lease, signals) = held_lease.zip(signals).expect("a lock has a lease");
-        return Ok(Ok(AcquiredLock { held_lease, token, location, signals }));
+        return Ok(Ok(AcquiredLock { held_lease, token, cluster, signals }));
     }
     let released = held_lease.map(|held_lease| {
         let client_and_id = (held_lease.another_client(), held_lease.id);
@@ -174,8 +175,8 @@ fn wait_for_lock(
     pending: &mut PendingLock,
     signals: &mut Option<&'static UnixSignalReader>,
     output: &CliOutputStreams,
-) -> Result<Option<(u64, LockLocation)>, CliError> {
-    let mut location = None;
+) -> Result<Option<(u64, ClusterId)>, CliError> {
+    let mut cluster = None;
     loop {
         let caught = *signals;
         let is_interrupted = || caught.and_then(UnixSignalReader::ending).is_some();
@@ -184,13 +185,13 @@ fn wait_for_lock(
                 // Catch signals from here on. After a Ctrl-C, this process can then leave the
                 // lock's queue before it exits.
                 *signals = Some(caught.map_or_else(UnixSignalReader::catch, Ok)?);
-                location = Some(pending.location()?);
+                cluster = Some(pending.cluster()?);
             }
             Some(Event::Lapsed) => {
                 output.note("the lease ended while waiting; rejoining the queue");
             }
             Some(Event::Held(token)) => {
-                return Ok(Some(token.zip(location).expect("a lock was claimed under a lease")));
+                return Ok(Some(token.zip(cluster).expect("a lock was claimed under a lease")));
             }
             None => return Ok(None),
         }

@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError};
 
 use distdb_client::raw::PipelinedRequestWriter;
+use distdb_protocol::client::fence::{FenceScope, FencedCall, Fencing};
 use distdb_protocol::client::pipeline::{Asked, Order};
 use distdb_protocol::ops::Id;
 use distdb_protocol::ops::request::Call;
 
 use crate::connect::client::CliNodeClient;
-use crate::connect::client::fence::FencePlan;
 use crate::connect::client::session::pipelined::PipelinedSession;
 use crate::connect::pipeline::source::{
     InvalidInputLine, PipelineReadOutcome, PipelineRequestSource,
@@ -24,14 +24,16 @@ pub(super) enum InFlightPipelineLine<T> {
         id: u64,
         known: T,
         may_change: bool,
-        /// The line's own request, if its fenced form was sent instead.
-        original: Option<Box<Call>>,
+        fenced: Option<FencedLine>,
     },
     Refused(InvalidInputLine),
     /// The rest of the pipeline's input can't be read, because of an I/O error or an overlong
     /// command. This ends the pipeline.
     Unreadable(CliError),
 }
+
+/// A line's own request, and the fenced form that was sent instead.
+type FencedLine = Box<(Call, FencedCall)>;
 
 impl<T> InFlightPipelineLine<T> {
     pub(super) fn may_change(&self) -> bool {
@@ -55,8 +57,10 @@ pub(super) struct PipelineRequestSender<T> {
     order: Order,
     /// Decides how writes are fenced. It connects only if it has to ask the node.
     client: CliNodeClient,
-    /// Whether the lock's token was found valid after the buffered input had been read.
-    is_fence_checked: bool,
+    /// How to fence the writes of the buffered input; `None` until the first of them.
+    fencing: Option<Fencing>,
+    /// The fences of the last fenced write.
+    last_scope: Option<FenceScope>,
     session: Option<Arc<PipelinedSession>>,
     id: u64,
 }
@@ -76,7 +80,8 @@ impl<T> PipelineRequestSender<T> {
             unanswered: 0,
             order,
             client,
-            is_fence_checked: false,
+            fencing: None,
+            last_scope: None,
             session,
             id: 0,
         }
@@ -97,7 +102,7 @@ impl<T> PipelineRequestSender<T> {
         loop {
             if !source.is_ready() {
                 self.flush()?; // Reading the next line may block for long.
-                self.is_fence_checked = false;
+                self.fencing = None;
             }
             self.id += 1;
             match source.next(self.id) {
@@ -122,7 +127,7 @@ impl<T> PipelineRequestSender<T> {
         self.keep_order(&outgoing)?;
         let may_change = outgoing.may_change();
         let is_json = matches!(outgoing, Asked::Line { .. });
-        let (line, original) = match self.encode(outgoing) {
+        let (line, fenced) = match self.encode(outgoing) {
             Ok(encoded) => encoded,
             Err(error) => {
                 self.unanswered -= 1;
@@ -132,13 +137,16 @@ impl<T> PipelineRequestSender<T> {
                 return self.queue(InFlightPipelineLine::Refused(refused));
             }
         };
-        // Earlier writes are refused for the dropped lock, and must be sent again before this one.
-        if self.client.has_dropped_lock() {
+        // If this process has been freed of a job, earlier writes may be refused for that job, and
+        // must be sent again before this one.
+        if let Some((_, FencedCall { scope, .. })) = fenced.as_deref()
+            && self.last_scope.replace(*scope).is_some_and(|last| last != *scope)
+        {
             self.unanswered -= 1;
             self.await_answers()?;
             self.unanswered += 1;
         }
-        self.queue(InFlightPipelineLine::Sent { id: self.id, known, may_change, original })?;
+        self.queue(InFlightPipelineLine::Sent { id: self.id, known, may_change, fenced })?;
         self.writer.send(&line).map_err(|_| PipelineReceiverGone)
     }
 
@@ -162,12 +170,11 @@ impl<T> PipelineRequestSender<T> {
         Ok(())
     }
 
-    /// Returns the line to send for `outgoing`. If that line is a fenced form, also returns the
-    /// original request.
-    fn encode(&mut self, outgoing: Asked) -> Result<(Vec<u8>, Option<Box<Call>>), CliError> {
+    /// Returns the line to send for `outgoing`. If it is a fenced write, also returns both its forms.
+    fn encode(&mut self, outgoing: Asked) -> Result<(Vec<u8>, Option<FencedLine>), CliError> {
         let (call, typed) = match outgoing {
             Asked::Line { line, .. } => {
-                let call = self.client.may_fence().then(|| Call::parse(&line).ok()).flatten();
+                let call = self.client.has_fences().then(|| Call::parse(&line).ok()).flatten();
                 let Some(call) = call else { return Ok((line, None)) };
                 (Box::new(call), Some(line))
             }
@@ -180,15 +187,11 @@ impl<T> PipelineRequestSender<T> {
                 (call, None)
             }
         };
-        match self.client.plan_fence(&call)? {
-            FencePlan::Fenced(fenced) => return Ok((fenced.to_line(), Some(call))),
-            FencePlan::CheckFirst if !self.is_fence_checked => {
-                self.client.check_fence()?;
-                self.is_fence_checked = true;
-            }
-            FencePlan::CheckFirst | FencePlan::Unfenced => {}
+        if !self.client.may_fence(&call) {
+            return Ok((typed.unwrap_or_else(|| call.to_line()), None));
         }
-        Ok((typed.unwrap_or_else(|| call.to_line()), None))
+        let fenced = self.client.fence(&mut self.fencing, &call)?;
+        Ok((fenced.call.to_line(), Some(Box::new((*call, fenced)))))
     }
 
     /// Queues an input line for the thread that reads the replies, and blocks if the queue is full.

@@ -11,7 +11,7 @@ use crate::ops::compare::{Compare, Relation, Target};
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::keys::{Incr, Put, Selection};
 use crate::ops::locks::LeaseGrant;
-use crate::ops::reply::{Get, Lease, OpDone, TxnDone};
+use crate::ops::reply::{Count, Get, Lease, OpDone, TxnDone};
 use crate::ops::request::Request;
 use crate::ops::txn::Txn;
 use crate::time::millis;
@@ -155,7 +155,8 @@ impl Job {
     /// Moves the item to the queue `NAME.failed`.
     async fn give_up(&self, driver: &mut impl Driver) -> Result<(), Error> {
         let failed = self.queue.failed();
-        let key = failed.key("items/", &failed.next_id(driver, None).await?);
+        let count: Count = driver.conclude(failed.id_allocation(), self.options.ttl).await?;
+        let key = failed.key("items/", &QueueKeys::id_of(count.value));
         let mut then = self.removal();
         then.push(Request::put(key, self.value.clone()));
         self.if_still_ours(driver, then).await

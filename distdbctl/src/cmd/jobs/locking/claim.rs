@@ -6,12 +6,12 @@ use std::time::Duration;
 use distdb_client::raw::Clock;
 use distdb_protocol::client::acquire::{Acquire, Event};
 use distdb_protocol::client::lease;
+use distdb_protocol::identity::ClusterId;
 use distdb_protocol::key::Key;
 
 use crate::cmd::jobs::locking::held_lease::{self, HeldLease};
 use crate::cmd::jobs::locking::holder;
 use crate::connect::client::CliNodeClient;
-use crate::connect::client::fence::inherited_locks::LockLocation;
 use crate::error::CliError;
 use crate::output::CliOutputStreams;
 use crate::process::boottime::{BootClockInstant, BootClockTimer};
@@ -82,8 +82,8 @@ impl PendingLock {
     }
 
     /// Asks which cluster has the lock, over the connection that the claim will use.
-    pub(super) fn location(&mut self) -> Result<LockLocation, CliError> {
-        self.claim_client.lock_location()
+    pub(super) fn cluster(&mut self) -> Result<ClusterId, CliError> {
+        self.claim_client.cluster_id()
     }
 
     /// Returns the current lease, to use or to release it.

@@ -37,7 +37,7 @@ pub(crate) struct ChildContext<'a> {
     pub(crate) variables: &'a [(&'a str, String)],
     /// The content of its stdin; `None` for the stdin of this process.
     pub(crate) input: Option<&'a [u8]>,
-    /// The id under which the guard frees the job's leftovers of their lock, if there is a lock.
+    /// The id under which the guard frees the job's leftovers of its lock or its item.
     pub(crate) job_id: Option<u128>,
     /// How long a signal that asks for a stop is held back.
     pub(crate) drain: Duration,

@@ -6,7 +6,7 @@ use distdb_client::raw::Clock;
 use distdb_protocol::client::queue::{Notice, TakeDriver};
 use distdb_protocol::client::watch::{Event, Watches};
 use distdb_protocol::client::{Error, Machine};
-use distdb_protocol::identity::LeaseId;
+use distdb_protocol::identity::{ClusterId, LeaseId};
 use distdb_protocol::time::Time;
 
 use crate::cmd::jobs::locking;
@@ -24,6 +24,8 @@ pub(super) struct CliTakeDriver<'a> {
     pub(super) watch_client: CliNodeClient,
     /// The lease that the worker holds while it requests or processes an item.
     pub(super) held_lease: Option<HeldLease>,
+    /// The cluster that has granted `held_lease`.
+    pub(super) cluster: Option<ClusterId>,
     pub(super) outage: OutageReporter,
     pub(super) args: &'a QueueTakeArgs,
     pub(super) signals: &'static UnixSignalReader,
@@ -48,7 +50,10 @@ impl TakeDriver for CliTakeDriver<'_> {
     async fn fresh_lease(&mut self, ttl: Duration) -> Result<LeaseId, Error> {
         let held_lease = match &mut self.held_lease {
             Some(held_lease) => held_lease,
-            none => none.insert(HeldLease::begin(self.client.another(), ttl)?),
+            none => {
+                self.cluster = Some(self.client.cluster_id()?);
+                none.insert(HeldLease::begin(self.client.another(), ttl)?)
+            }
         };
         held_lease.freshen()?;
         Ok(held_lease.id)

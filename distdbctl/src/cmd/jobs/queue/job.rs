@@ -1,7 +1,10 @@
 //! Runs the user's command for a claimed item, under the worker's lease, and stores the outcome.
 
+use distdb_client::raw::WriteFences;
 use distdb_protocol::client::driver::run_blocking;
 use distdb_protocol::client::queue::{Job, Retry};
+use distdb_protocol::identity::ClusterId;
+use distdb_protocol::ops::fences::Fences;
 
 use crate::cmd::jobs::locking;
 use crate::cmd::jobs::locking::held_lease::HeldLease;
@@ -18,12 +21,13 @@ pub(super) fn work(
     job: &Job,
     take: &QueueTakeArgs,
     held_lease: &mut HeldLease,
+    cluster: ClusterId,
     signals: &UnixSignalReader,
     output: &CliOutputStreams,
 ) -> Result<CliExitCode, CliError> {
     let outcome = match signals.ending() {
         Some(signal) => ChildOutcome::Interrupted(CliExitCode::of_signal(signal as i32)),
-        None => start(job, take, held_lease, output)?.supervise(held_lease, signals)?,
+        None => start(job, take, held_lease, cluster, output)?.supervise(held_lease, signals)?,
     };
     if outcome == ChildOutcome::Interrupted(CliExitCode::DONE) {
         output.note(&format!("item {} was interrupted, and stays in the queue", job.id));
@@ -57,12 +61,18 @@ fn start(
     job: &Job,
     take: &QueueTakeArgs,
     held_lease: &HeldLease,
+    cluster: ClusterId,
     output: &CliOutputStreams,
 ) -> Result<SupervisedChild, CliError> {
-    let variables = &[("DISTDB_ITEM", job.id.clone()), ("DISTDB_TRY", job.attempt.to_string())];
+    let job_id = rand::random();
+    let variables = &[
+        ("DISTDB_ITEM", job.id.clone()),
+        ("DISTDB_TRY", job.attempt.to_string()),
+        WriteFences::variable(cluster, Fences::of_lease(held_lease.id), job_id),
+    ];
     let command = UserCommand::job(&take.command);
     let input = Some(job.value.as_bytes());
-    let context = ChildContext { variables, input, job_id: None, drain: take.drain };
+    let context = ChildContext { variables, input, job_id: Some(job_id), drain: take.drain };
     let child = SupervisedChild::begin(command, context, held_lease.deadlines(), output.style())?;
     if !take.repeats {
         inherited::close_kept();

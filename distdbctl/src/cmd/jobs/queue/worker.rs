@@ -61,6 +61,7 @@ pub(super) fn take(
         watch_client: client.another(),
         client,
         held_lease: None,
+        cluster: None,
         outage: OutageReporter::default(),
         args,
         signals: UnixSignalReader::catch()?,
@@ -114,8 +115,9 @@ impl QueueWorker<'_> {
 
     fn work(&mut self, job: &Job) -> Result<CliExitCode, CliError> {
         let CliTakeDriver { args, signals, output, .. } = self.driver;
-        let held_lease = self.driver.held_lease.as_mut().expect("an item is claimed under a lease");
-        let outcome = job::work(job, args, held_lease, signals, output);
+        let held = self.driver.held_lease.as_mut().zip(self.driver.cluster);
+        let (held_lease, cluster) = held.expect("an item is claimed under a lease");
+        let outcome = job::work(job, args, held_lease, cluster, signals, output);
         if outcome == Ok(CliExitCode::DONE) || held_lease.is_left_to_expire() {
             return outcome;
         }

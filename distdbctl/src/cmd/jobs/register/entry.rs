@@ -100,8 +100,7 @@ impl ServiceEntry {
             leaving.take_if(|_| is_leaving && outcome.is_ok());
             match (&outcome, is_failing) {
                 (Err(error), false) => {
-                    let is_collision = leased_key::is_taken(error) && !error.is_fenced();
-                    let advice = if is_collision { COLLISION_ADVICE } else { "" };
+                    let advice = if leased_key::is_taken(error) { COLLISION_ADVICE } else { "" };
                     let error = CliError::from(error.clone());
                     output.note(&format!("can't update {}: {error}{advice}; retrying", self.key));
                 }
@@ -125,7 +124,8 @@ impl ServiceEntry {
     fn update(&mut self, goal: Goal) -> Result<(), Error> {
         let timeout = self.request_timeout();
         self.driver.update(goal, |request| {
-            Ok(self.client.call_fenced_until(&request, Deadline::after(timeout))?)
+            let reply = self.client.call_until(&request, Deadline::after(timeout))?;
+            Ok(reply.result.expect("a success has a result"))
         })
     }
 }
