@@ -26,7 +26,7 @@ async def lead(db: distdb.aio.Client, instance: str) -> None:
     while True:
         with contextlib.suppress(distdb.LeaseLost, distdb.Fenced):
             async with db.elect("web-leader", instance) as leadership:
-                await db.put("web/leader", instance, fence=leadership.token)
+                await db.put("web/leader", instance)
                 print("leading", flush=True)
                 await leadership.wait_lost()
         print("no longer leading", flush=True)
@@ -38,9 +38,9 @@ async def main(instance: str, address: str) -> None:
         for number in (signal.SIGINT, signal.SIGTERM):
             task.get_loop().add_signal_handler(number, task.cancel)
     db = distdb.aio.Client()
-    async with db.lock("web-schema") as lock:
+    async with db.lock("web-schema"):
         if await db.get("web/schema") is None:
-            await db.put("web/schema", "1", fence=lock.token)
+            await db.put("web/schema", "1")
             print("created the schema", flush=True)
     async with db.register("web", address, instance):
         await asyncio.gather(show_flags(db), lead(db, instance))

@@ -108,7 +108,7 @@ impl Keys {
 pub(crate) struct PutOptions {
     pub(crate) if_absent: bool,
     pub(crate) if_revision: Option<u64>,
-    pub(crate) fence: Option<u64>,
+    pub(crate) token: Option<u64>,
     pub(crate) lease: Option<Lease>,
     pub(crate) ttl: Option<Seconds>,
     pub(crate) once: Option<String>,
@@ -120,7 +120,7 @@ impl PutOptions {
         Put::new(key, value.0)
             .with_flag(self.if_absent, Put::if_absent)
             .with(self.if_revision, Put::if_revision)
-            .with(self.fence, Put::fence)
+            .with(self.token, Put::fence)
             .with(self.lease, |put, lease| put.lease(lease.0))
             .with(self.ttl, |put, ttl| put.ttl(ttl.0))
             .with(self.once.as_deref(), Put::once)

@@ -1,4 +1,4 @@
-//! The package's classes of results and errors, and how to fill them without their `__init__`.
+//! The package's modules that this one needs, and how to fill their classes without `__init__`.
 
 use pyo3::intern;
 use pyo3::prelude::*;
@@ -9,10 +9,13 @@ pub(crate) struct Classes(PyOnceLock<Py<PyModule>>);
 
 pub(crate) static RESULTS: Classes = Classes(PyOnceLock::new());
 pub(crate) static ERRORS: Classes = Classes(PyOnceLock::new());
+pub(crate) static BLOCKS: Classes = Classes(PyOnceLock::new());
 
 /// Imports the classes, so that no later call has to run an import.
 pub(crate) fn import(py: Python<'_>) -> PyResult<()> {
-    for (classes, module) in [(&RESULTS, "distdb._results"), (&ERRORS, "distdb._errors")] {
+    for (classes, module) in
+        [(&RESULTS, "distdb._results"), (&ERRORS, "distdb._errors"), (&BLOCKS, "distdb._blocks")]
+    {
         classes.0.get_or_try_init(py, || py.import(module).map(Bound::unbind))?;
     }
     Ok(())

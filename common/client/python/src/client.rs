@@ -14,6 +14,7 @@ use serde_json::value::RawValue;
 
 use crate::arguments::{Builder, Keys, Lease, PutOptions, Seconds, Sockets, Value};
 use crate::failure::Failure;
+use crate::fence::Fence;
 use crate::follower::Follower;
 use crate::guard::{Held, NewGuard};
 use crate::queue::Queue;
@@ -51,6 +52,19 @@ impl Client {
         F: Future<Output = Result<T, Error>> + Send + 'static,
     {
         Task::spawn(py, work(self.rust_client()))
+    }
+
+    fn start_write<T, F>(
+        &self,
+        py: Python<'_>,
+        fence: Fence,
+        work: impl FnOnce(library::Client) -> F,
+    ) -> PyResult<Task>
+    where
+        T: ToPython + Send,
+        F: Future<Output = Result<T, Error>> + Send + 'static,
+    {
+        Task::spawn(py, work(fence.apply(py, &self.rust_client())?))
     }
 
     fn acquire(
@@ -103,12 +117,15 @@ impl Client {
     /// Stores `value`, which is str or bytes, and returns the revision of the write.
     ///
     /// Raises ConditionFailed if the key exists despite `if_absent`, or was not last written at
-    /// `if_revision`. Raises Fenced if the lock with the token `fence` has had a later holder.
-    /// The key is removed when `lease` ends, or after `ttl` seconds. With `once`, a write that is
-    /// repeated with the same text within 24 hours is not applied again.
+    /// `if_revision`. The key is removed when `lease` ends, or after `ttl` seconds. With `once`, a
+    /// write that is repeated with the same text within 24 hours is not applied again.
+    ///
+    /// Raises Fenced if the lock or the item of an enclosing `with` block, or of the distdbctl job
+    /// that runs this program, has passed on. A token as `fence` takes the place of that lock, and
+    /// `fence=None` writes without any fence.
     #[pyo3(signature = (
-        key, value, *, if_absent=false, if_revision=None, fence=None, lease=None, ttl=None,
-        once=None
+        key, value, *, if_absent=false, if_revision=None, fence=Fence::Enclosing, lease=None,
+        ttl=None, once=None
     ))]
     fn put(
         &self,
@@ -117,20 +134,21 @@ impl Client {
         value: Value,
         if_absent: bool,
         if_revision: Option<u64>,
-        fence: Option<u64>,
+        fence: Fence,
         lease: Option<Lease>,
         ttl: Option<Seconds>,
         once: Option<String>,
     ) -> PyResult<Task> {
         let previous = false;
-        let options = PutOptions { if_absent, if_revision, fence, lease, ttl, once, previous };
+        let token = fence.token();
+        let options = PutOptions { if_absent, if_revision, token, lease, ttl, once, previous };
         let put = options.put(&key, value);
-        self.start(py, |client| async move { Ok(client.write(put).await?.revision) })
+        self.start_write(py, fence, |client| async move { Ok(client.write(put).await?.revision) })
     }
 
     /// Stores `value` as `put` does, and returns the bytes that it has replaced, or None.
     #[pyo3(signature = (
-        key, value, *, if_revision=None, fence=None, lease=None, ttl=None, once=None
+        key, value, *, if_revision=None, fence=Fence::Enclosing, lease=None, ttl=None, once=None
     ))]
     fn swap(
         &self,
@@ -138,24 +156,23 @@ impl Client {
         key: String,
         value: Value,
         if_revision: Option<u64>,
-        fence: Option<u64>,
+        fence: Fence,
         lease: Option<Lease>,
         ttl: Option<Seconds>,
         once: Option<String>,
     ) -> PyResult<Task> {
+        let token = fence.token();
         let options =
-            PutOptions { if_absent: false, if_revision, fence, lease, ttl, once, previous: true };
+            PutOptions { if_absent: false, if_revision, token, lease, ttl, once, previous: true };
         let put = options.put(&key, value);
-        self.start(py, |client| async move { Ok(client.write(put).await?.previous) })
+        self.start_write(py, fence, |client| async move { Ok(client.write(put).await?.previous) })
     }
 
-    /// Removes `key`, and returns whether it existed.
-    ///
-    /// Raises Fenced if the lock with the token `fence` has had a later holder.
-    #[pyo3(signature = (key, *, fence=None))]
-    fn delete(&self, py: Python<'_>, key: String, fence: Option<u64>) -> PyResult<Task> {
-        self.start(py, |client| async move {
-            match fence {
+    /// Removes `key`, and returns whether it existed. `fence` is that of `put`.
+    #[pyo3(signature = (key, *, fence=Fence::Enclosing))]
+    fn delete(&self, py: Python<'_>, key: String, fence: Fence) -> PyResult<Task> {
+        self.start_write(py, fence, |client| async move {
+            match fence.token() {
                 Some(token) => client.delete_fenced(&key, token).await,
                 None => client.delete(&key).await,
             }
@@ -166,25 +183,34 @@ impl Client {
     ///
     /// Refuses "" and "/", which usually come from an empty variable. Also refuses a prefix such as
     /// "users/1" if it matches keys in a folder with a longer name, such as "users/10/".
-    fn delete_prefix(&self, py: Python<'_>, prefix: String) -> PyResult<Task> {
-        self.start(py, |client| async move { client.delete_prefix(&prefix).await })
+    #[pyo3(signature = (prefix, *, fence=Fence::Enclosing))]
+    fn delete_prefix(&self, py: Python<'_>, prefix: String, fence: Fence) -> PyResult<Task> {
+        self.start_write(py, fence, |client| async move { client.delete_prefix(&prefix).await })
     }
 
     /// Removes the keys in raft mode from `start` up to, but not including, `end`, and returns
     /// their number. Refuses an empty `start` or `end`, and a range with a key of another mode.
-    fn delete_range(&self, py: Python<'_>, start: String, end: String) -> PyResult<Task> {
-        self.start(py, |client| async move { client.delete_range(&start, &end).await })
+    #[pyo3(signature = (start, end, *, fence=Fence::Enclosing))]
+    fn delete_range(
+        &self,
+        py: Python<'_>,
+        start: String,
+        end: String,
+        fence: Fence,
+    ) -> PyResult<Task> {
+        self.start_write(py, fence, |client| async move { client.delete_range(&start, &end).await })
     }
 
     /// Removes all keys, and returns their number.
-    fn delete_all(&self, py: Python<'_>) -> PyResult<Task> {
-        self.start(py, |client| async move { client.delete_all().await })
+    #[pyo3(signature = (*, fence=Fence::Enclosing))]
+    fn delete_all(&self, py: Python<'_>, fence: Fence) -> PyResult<Task> {
+        self.start_write(py, fence, |client| async move { client.delete_all().await })
     }
 
     /// Adds `delta` to the integer under `key`, and returns the new value. A missing key is 0.
-    #[pyo3(signature = (key, delta=1))]
-    fn incr(&self, py: Python<'_>, key: String, delta: i64) -> PyResult<Task> {
-        self.start(py, |client| async move { client.incr(&key, delta).await })
+    #[pyo3(signature = (key, delta=1, *, fence=Fence::Enclosing))]
+    fn incr(&self, py: Python<'_>, key: String, delta: i64, fence: Fence) -> PyResult<Task> {
+        self.start_write(py, fence, |client| async move { client.incr(&key, delta).await })
     }
 
     /// Returns the Entries whose keys begin with `prefix`, in the order of the keys.
@@ -231,19 +257,20 @@ impl Client {
     /// Applies the operations `then` if all conditions `when` hold, and otherwise `otherwise`, in
     /// one atomic step. Returns a TxnResult, which is true if the conditions held.
     ///
-    /// Raises Fenced, and applies neither, if the lock with the token `fence` has had a later
-    /// holder.
-    #[pyo3(signature = (*, when=Vec::new(), then=Vec::new(), otherwise=Vec::new(), fence=None))]
+    /// Raises Fenced as `put` does, and then applies neither.
+    #[pyo3(signature = (
+        *, when=Vec::new(), then=Vec::new(), otherwise=Vec::new(), fence=Fence::Enclosing
+    ))]
     fn txn(
         &self,
         py: Python<'_>,
         when: Vec<Compare>,
         then: Vec<Op>,
         otherwise: Vec<Op>,
-        fence: Option<u64>,
+        fence: Fence,
     ) -> PyResult<Task> {
-        let txn = txn::build(when, then, otherwise).with(fence, Txn::fence);
-        self.start(py, |client| async move { client.txn(txn).await })
+        let txn = txn::build(when, then, otherwise).with(fence.token(), Txn::fence);
+        self.start_write(py, fence, |client| async move { client.txn(txn).await })
     }
 
     /// Begins a Watch of one `key`, of a `prefix`, or of the keys `between=(start, end)`.
@@ -409,9 +436,10 @@ impl Client {
     }
 
     /// Sends a request that is given as JSON, and returns the JSON of its result.
-    fn call(&self, py: Python<'_>, line: String) -> PyResult<Task> {
+    fn call(&self, py: Python<'_>, line: String, is_fenced: bool) -> PyResult<Task> {
         let timeout = self.timeout;
-        self.start(py, |client| async move {
+        let fence = if is_fenced { Fence::Enclosing } else { Fence::Off };
+        self.start_write(py, fence, |client| async move {
             let call = Call::parse(line.as_bytes()).map_err(|error| error.failure)?;
             if call.request.is_watch() {
                 let refusal = distdb_client::protocol::failure::Failure::bad_request;

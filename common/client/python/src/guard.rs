@@ -8,7 +8,8 @@ use std::future::pending;
 use std::sync::{Arc, Mutex, Weak};
 
 use distdb_client::Error;
-use distdb_client::tokio::{Lease, LockGuard, OnceGuard, QueueItem, Registration};
+use distdb_client::protocol::fences::Fences;
+use distdb_client::tokio::{BlockFence, Lease, LockGuard, OnceGuard, QueueItem, Registration};
 use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
 use tokio::sync::{RwLock, oneshot, watch};
@@ -56,6 +57,16 @@ impl Held {
             Self::Item(item) => Some(item.lease()),
             Self::Registration(_) => None,
         }
+    }
+
+    fn fence(&self) -> Option<BlockFence> {
+        let (owner, fences) = match self {
+            Self::Lock(lock) => (lock.client(), Fences::of_token(lock.token())),
+            Self::Once(run) => (run.client(), Fences::of_token(run.token())),
+            Self::Item(item) => (item.client(), Fences::of_lease(item.lease().id())),
+            Self::Lease(_) | Self::Registration(_) => return None,
+        };
+        Some(BlockFence::new(owner, fences))
     }
 
     fn check(&self) -> Result<(), Error> {
@@ -107,6 +118,9 @@ struct OwnerHandle {
     loss: watch::Receiver<Option<Error>>,
     /// `None` once Python has ended the guard.
     end: Mutex<Option<oneshot::Sender<EndRequest>>>,
+    /// Fences the writes in the guard's `with` block. `None` for a lease or a registration, and
+    /// once Python has ended the guard.
+    fence: Mutex<Option<Arc<BlockFence>>>,
 }
 
 struct EndRequest {
@@ -122,10 +136,11 @@ impl NewGuard {
     pub(crate) fn new(runtime: &Runtime, held: Held) -> Self {
         let name = held.name();
         let lease = held.lease().map(|lease| lease.id().to_string()).unwrap_or_default();
+        let fence = held.fence().map(Arc::new).into();
         let held = Arc::new(RwLock::new(Some(held)));
         let (report_loss, loss) = watch::channel(None);
         let (end, end_request) = oneshot::channel();
-        let owner = OwnerHandle { held: Arc::downgrade(&held), loss, end: Some(end).into() };
+        let owner = OwnerHandle { held: Arc::downgrade(&held), loss, end: Some(end).into(), fence };
         runtime.handle.spawn(own(held, report_loss, end_request, runtime.is_exiting.subscribe()));
         Self(Some(Guard { name, lease, owner: ProcessLocal::new(owner) }))
     }
@@ -176,11 +191,20 @@ async fn own(
 }
 
 impl Guard {
+    /// Returns the fence of the guard's block. A forked child has none.
+    pub(crate) fn fence(&self) -> Option<Arc<BlockFence>> {
+        lock(&self.owner.get().ok()?.fence).clone()
+    }
+
     fn request_end(
         &self,
         outcome: Outcome,
     ) -> Result<oneshot::Receiver<Result<(), Error>>, Failure> {
-        let end = lock(&self.owner.get()?.end).take().ok_or(Failure::Closed(self.name))?;
+        let owner = self.owner.get()?;
+        let end = lock(&owner.end).take().ok_or(Failure::Closed(self.name))?;
+        if let Some(fence) = lock(&owner.fence).take() {
+            fence.lift();
+        }
         let (reply, replied) = oneshot::channel();
         end.send(EndRequest { outcome, reply }).map_err(|_| Failure::Closed(self.name))?;
         Ok(replied)

@@ -17,6 +17,7 @@ mod arguments;
 mod classes;
 mod client;
 mod failure;
+mod fence;
 mod follower;
 mod guard;
 mod queue;

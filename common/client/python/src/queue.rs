@@ -6,6 +6,7 @@ use pyo3::prelude::*;
 use crate::arguments::{Builder, Seconds, Value};
 use crate::client::Client;
 use crate::failure::Failure;
+use crate::fence::Fence;
 use crate::guard::{Held, NewGuard};
 use crate::runtime::Runtime;
 use crate::task::Task;
@@ -19,13 +20,13 @@ pub(crate) struct Queue {
 
 impl Queue {
     pub(crate) fn new(client: Client, name: String) -> Result<Self, Failure> {
-        let queue = Self { client, name };
-        queue.open()?;
-        Ok(queue)
+        client.rust_client().queue(&name)?;
+        Ok(Self { client, name })
     }
 
-    fn open(&self) -> Result<distdb_client::tokio::Queue, Failure> {
-        Ok(self.client.rust_client().queue(&self.name)?)
+    fn open(&self, py: Python<'_>, fence: Fence) -> PyResult<distdb_client::tokio::Queue> {
+        let client = fence.apply(py, &self.client.rust_client())?;
+        Ok(client.queue(&self.name).map_err(Failure::from)?)
     }
 }
 
@@ -34,9 +35,16 @@ impl Queue {
     /// Adds an item, and returns its id.
     ///
     /// With `once`, a push that is repeated with the same text within 24 hours adds nothing.
-    #[pyo3(signature = (value, *, once=None))]
-    fn push(&self, py: Python<'_>, value: Value, once: Option<String>) -> PyResult<Task> {
-        let queue = self.open()?;
+    /// `fence` is that of `Client.put`.
+    #[pyo3(signature = (value, *, once=None, fence=Fence::Enclosing))]
+    fn push(
+        &self,
+        py: Python<'_>,
+        value: Value,
+        once: Option<String>,
+        fence: Fence,
+    ) -> PyResult<Task> {
+        let queue = self.open(py, fence)?;
         Task::spawn(py, async move {
             match once {
                 Some(id) => queue.push_once(&id, value.0).await,
@@ -64,7 +72,7 @@ impl Queue {
             .tries(tries)
             .with(wait, |take, wait| take.wait(wait.0))
             .with(retry_after, |take, delay| take.retry_after(delay.0));
-        let queue = self.open()?;
+        let queue = self.open(py, Fence::Enclosing)?;
         let runtime = Runtime::current(py)?;
         Task::spawn(py, async move {
             let item = queue.take(take).await?.ok_or(Failure::Empty)?;

@@ -1,8 +1,8 @@
 """The client of distdb, a replicated key-value store. It talks to a node on this machine.
 
     db = distdb.Client()
-    with db.lock("deploy") as lock:
-        db.put("app/color", "green", fence=lock.token)
+    with db.lock("deploy"):
+        db.put("app/color", "green")  # fenced by the lock
     print(db.get("app/color"))
 
 `Client` blocks, and `distdb.aio.Client` is for asyncio. Both retry requests, renew leases and

@@ -75,9 +75,13 @@ class Client(Wrapper[_native.Client]):
 def call(self: _native.Client, op: str, /, **fields: Any) -> _native.Task[str]:
     """Sends any operation of the protocol except a watch, and returns its result as JSON values.
 
-    For example: `call("lease_revoke", lease=id)`. It is retried as other requests are.
+    For example: `call("lease_revoke", lease=id)`. It is retried as other requests are. A write of
+    keys is fenced as `put` is, unless it has `fence=None`.
     """
-    return self.call(json.dumps({**fields, "op": op}))
+    is_fenced = "fence" not in fields or fields["fence"] is not None
+    if not is_fenced:
+        del fields["fence"]
+    return self.call(json.dumps({**fields, "op": op}), is_fenced)
 
 
 class Stream(Wrapper[_native.Stream[T]]):

@@ -7,7 +7,7 @@ import json
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Optional, TypeVar
 
-from . import _base, _native
+from . import _base, _blocks, _native
 from ._errors import Closed
 from ._results import Changes, Event, Leader
 
@@ -91,6 +91,7 @@ class _Guard(_base.Guard):
     release = _waiting(_native.Guard.release)
 
     def __enter__(self) -> Self:
+        _blocks.enter(self._native)
         return self
 
     def __exit__(self, _kind: object, error: BaseException | None, _traceback: object) -> None:

@@ -44,7 +44,7 @@ class ConditionFailed(Error):
 
 
 class Fenced(ConditionFailed):
-    """The lock of the fencing token has had a later holder. A retry would fail too."""
+    """The write's lock has had a later holder, or its item is lost. A retry would fail too."""
 
 
 class Busy(Error):

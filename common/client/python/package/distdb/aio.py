@@ -1,8 +1,8 @@
 """The client for asyncio. It has the methods of `distdb.Client`; those that wait are coroutines.
 
     db = distdb.aio.Client()
-    async with db.lock("deploy") as lock:
-        await db.put("app/color", "green", fence=lock.token)
+    async with db.lock("deploy"):
+        await db.put("app/color", "green")  # fenced by the lock
 
 A cancellation ends a wait at once, and leaves no lock held. A cancelled write may take effect.
 """
@@ -15,7 +15,7 @@ import json
 from collections.abc import AsyncIterator, Callable, Coroutine
 from typing import TYPE_CHECKING, Any, Optional, TypeVar
 
-from . import _base, _native
+from . import _base, _blocks, _native
 from ._asyncio import Opening, OpeningStream, result_of
 from ._errors import Closed
 from ._results import Changes, Event, Leader
@@ -148,6 +148,7 @@ class _Guard(_base.Guard):
     release = _waiting(_native.Guard.release)
 
     async def __aenter__(self) -> Self:
+        _blocks.enter(self._native)
         return self
 
     async def __aexit__(self, _kind: object, error: BaseException | None, _trace: object) -> None:
