@@ -62,13 +62,34 @@ count_up() {
     done
 }
 
+# Each job adds 1 under a lock, by a read and a write. The holder and its command take turns in
+# being of the release and of this tree.
+count_under_lock() {
+    local pair holder writer runs=0
+    until [ -e enough ]; do
+        for pair in "$released $today" "$today $released" "$today $today"; do
+            read -r holder writer <<<"$pair"
+            # shellcheck disable=SC2016
+            PATH=$writer:$PATH DISTDB_NODE=$1 "$holder/distdbctl" lock counter -- sh -ec '
+                next=$(($(distdbctl get locked) + 1))
+                distdbctl incr locked-runs --once "$0" >/dev/null
+                distdbctl txn "put locked $next" >/dev/null
+                echo $next' "$1-$((runs += 1))" >>"confirmed-locked-$1" || return
+        done
+    done
+}
+
 start_writers() {
     local kind node
     writers=()
     for kind; do
         for node in node1 node2 node3; do
             touch "confirmed-$kind-$node"
-            if [ "$kind" = raft ]; then background count_up $node; else background put_keys "$kind" $node; fi
+            case $kind in
+                raft) background count_up $node ;;
+                locked) background count_under_lock $node ;;
+                *) background put_keys "$kind" $node ;;
+            esac
             writers+=("$helper")
         done
     done

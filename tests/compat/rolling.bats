@@ -54,6 +54,22 @@ serves_version() {
     release_returns_only_at_its_version
 }
 
+@test "three nodes roll forward, back and forward under jobs with locks, which lose no update" {
+    bin=$released start_cluster 3 "${FLAGS[@]}"
+    ctl --node node1 put locked 0
+    start_writers locked
+    roll "$today" node1 node2 node3
+    roll "$released" node3 node2 node1
+    roll "$today" node1 node2 node3
+    expect 0 ctl --node node2 upgrade finalize
+    roll "$today" node1
+    stop_writers
+    runs=$(ctl --node node1 get locked-runs)
+    holds node1 locked "$runs"
+    sort -n confirmed-locked-* | cmp - <(seq "$runs")
+    eventually have_one_state node1 node2 node3
+}
+
 # The clients of `bench` still write: they bring back a key of theirs.
 crowd_goes_on() {
     ctl --node node1 del bench/000001 >/dev/null || [ $? = 1 ]

@@ -36,7 +36,7 @@ step_rolling() {
 }
 
 step_jobs() {
-    beside_release jobs.bats
+    beside_release jobs.bats fences.bats
     .ci/tools cargo cc
     DISTDB_SCRIPT_BIN=$cache/$latest/bin RUSTC_WRAPPER=${RUSTC_WRAPPER:-$root/tests/rustc.sh} \
         cargo test --quiet --locked --workspace --test all client_jobs::a_program_and_a_script
