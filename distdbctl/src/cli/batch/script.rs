@@ -12,11 +12,11 @@ use distdb_protocol::sizes::{LINE_BYTES_MAX, VALUE_BYTES_MAX};
 
 use crate::cli::args::CommandParser;
 use crate::cli::batch::line::{self, BatchReplyFormat, BatchRequest};
+use crate::cli::batch::words::ShellWords;
 use crate::cli::command_table::Command;
 use crate::cmd::data::get::GetArgs;
 use crate::cmd::data::list::ListArgs;
 use crate::connect::client::{CliNodeClient, clock_warning};
-use crate::cli::batch::words::ShellWords;
 use crate::connect::pipeline::{
     self, InvalidInputLine, PipelineInput, PipelineReadOutcome, PipelineRequestSource,
 };
