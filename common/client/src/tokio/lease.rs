@@ -112,8 +112,8 @@ impl LockGuard {
         self.token
     }
 
-    /// Returns a client whose writes of keys in raft mode are fenced by this lock. Once the lock has
-    /// passed to a later holder, they fail with an error that [is fenced](Error::is_fenced).
+    /// Returns a client whose writes of keys in raft mode are fenced by this lock. Once the lock
+    /// has passed to a later holder, they fail with an error that [is fenced](Error::is_fenced).
     pub fn client(&self) -> &Client {
         &self.client
     }

@@ -170,7 +170,7 @@ impl<T> PipelineRequestSender<T> {
         Ok(())
     }
 
-    /// Returns the line to send for `outgoing`. If it is a fenced write, also returns both its forms.
+    /// Returns the line to send for `outgoing`. For a fenced write, also returns both its forms.
     fn encode(&mut self, outgoing: Asked) -> Result<(Vec<u8>, Option<FencedLine>), CliError> {
         let (call, typed) = match outgoing {
             Asked::Line { line, .. } => {
