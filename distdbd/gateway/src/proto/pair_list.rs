@@ -64,12 +64,17 @@ impl<const TAG: u32> ProtobufField for KeyValueList<TAG> {
 pub(super) struct EncodedPairs<const TAG: u32>(Vec<u8>);
 
 impl<const TAG: u32> EncodedPairs<TAG> {
-    /// Removes about [`PIECE_BYTES`] from the start of `pairs`, and encodes them.
+    /// Removes up to [`PIECE_BYTES`], but at least one pair, from the start of `pairs`, and encodes
+    /// them. The allocator would round a slightly longer piece up by a quarter.
     fn take_from(pairs: &mut &[KeyValue]) -> Self {
         let mut count = 0;
         let mut length = 0;
-        while count < pairs.len() && length < PIECE_BYTES {
-            length += message::encoded_len(TAG, &pairs[count]);
+        for pair in *pairs {
+            let longer = length + message::encoded_len(TAG, pair);
+            if longer > PIECE_BYTES && count > 0 {
+                break;
+            }
+            length = longer;
             count += 1;
         }
         let mut bytes = Vec::with_capacity(length);
@@ -155,5 +160,15 @@ mod tests {
         for read in [from_json.expect("a response"), from_protobuf.expect("a response")] {
             assert!(read.kvs.iter().eq(pairs.clone()));
         }
+    }
+
+    #[test]
+    fn only_a_single_pair_makes_a_piece_longer_than_the_limit() {
+        let pair = |size| KeyValue { value: vec![7; size].into(), ..KeyValue::default() };
+        let third = PIECE_BYTES / 3;
+        let pairs = [third, third, third, PIECE_BYTES, 1].map(pair);
+        let list = KeyValueList::<2>::from(&pairs[..]);
+        let counts: Vec<_> = list.0.iter().map(|piece| piece.iter().count()).collect();
+        assert_eq!(counts, [2, 1, 1, 1]);
     }
 }
