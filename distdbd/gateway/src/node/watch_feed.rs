@@ -24,7 +24,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::unix::OwnedWriteHalf;
 use tokio::sync::Notify;
 use tokio::task::{AbortHandle, yield_now};
-use tokio::time::sleep;
+use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 
 use crate::node::watch_inbox::{WatchFeedId, WatchFeedRequestId, WatchInbox, WatchUpdate};
 use crate::node::watch_message::{WatchFeedDecoder, WatchFeedMessage};
@@ -47,18 +47,30 @@ const SLICE_BYTES: usize = 64 * 1024;
 /// The request id of every `cancel`. They share one id, because their answers are ignored.
 const CANCEL_ID: u64 = 0;
 
+/// Each progress interval has this many moments at which the timers of feeds fire. Feeds that share
+/// a moment wake the gateway and the daemon only once. A single moment would put the notifications
+/// of all watches into one burst.
+const TICK_SLOTS: u32 = 8;
+
 /// Opens feeds (connections to the daemon for watches), and keeps track of the shared ones.
 #[derive(Debug)]
 pub(crate) struct WatchFeedPool {
     config: Config,
     progress_interval: Duration,
+    created_at: Instant,
     last_id: AtomicU64,
     shared: Mutex<Vec<Weak<WatchFeed>>>,
 }
 
 impl WatchFeedPool {
     pub(crate) fn new(config: Config, progress_interval: Duration) -> Self {
-        Self { config, progress_interval, last_id: AtomicU64::new(0), shared: Mutex::default() }
+        Self {
+            config,
+            progress_interval,
+            created_at: Instant::now(),
+            last_id: AtomicU64::new(0),
+            shared: Mutex::default(),
+        }
     }
 
     /// Returns a watch connection to the daemon that several client streams share. Opens a new one
@@ -84,9 +96,24 @@ impl WatchFeedPool {
             state: Mutex::default(),
             has_unsent: Notify::new(),
         });
-        let task = tokio::spawn(Arc::clone(&router).run(lines, writer, self.progress_interval));
+        let task = tokio::spawn(Arc::clone(&router).run(lines, writer, self.progress_timer()));
         Ok(Arc::new(WatchFeed { router, task: task.abort_handle() }))
     }
+
+    fn progress_timer(&self) -> Interval {
+        let first = first_tick(self.created_at.elapsed(), self.progress_interval);
+        let mut timer = interval_at(self.created_at + first, self.progress_interval);
+        timer.set_missed_tick_behavior(MissedTickBehavior::Skip);
+        timer
+    }
+}
+
+/// When the timer of a feed first fires: in the last of the [`TICK_SLOTS`] that begins within one
+/// `interval` after `opened`. Both times count from the creation of the pool.
+fn first_tick(opened: Duration, interval: Duration) -> Duration {
+    let slot = interval / TICK_SLOTS;
+    let excess_nanos = u64::try_from(opened.as_nanos() % slot.as_nanos());
+    opened + interval - Duration::from_nanos(excess_nanos.expect("an interval is at most minutes"))
 }
 
 /// A connection to the daemon that carries watch subscriptions. Dropping this ends the task that
@@ -163,16 +190,11 @@ enum WatchReplyDestination {
 }
 
 impl WatchFeedRouter {
-    async fn run(
-        self: Arc<Self>,
-        lines: NodeLineReader,
-        writer: OwnedWriteHalf,
-        interval: Duration,
-    ) {
+    async fn run(self: Arc<Self>, lines: NodeLineReader, writer: OwnedWriteHalf, timer: Interval) {
         let failure = tokio::select! {
             failure = self.read(lines) => failure,
             never = self.write(writer) => match never {},
-            never = self.request_progress_periodically(interval) => match never {},
+            never = self.request_progress_periodically(timer) => match never {},
         };
         let mut state = self.state();
         for (id, route) in std::mem::take(&mut state.routes) {
@@ -285,10 +307,10 @@ impl WatchFeedRouter {
         }
     }
 
-    async fn request_progress_periodically(&self, interval: Duration) -> Infallible {
+    async fn request_progress_periodically(&self, mut timer: Interval) -> Infallible {
         let mut last = CANCEL_ID;
         loop {
-            sleep(interval).await;
+            timer.tick().await;
             let mut state = self.state();
             if !state.routes.contains_key(&last) {
                 let request = Request::Progress(Progress::new());
@@ -346,5 +368,17 @@ impl WatchFeedRouterState {
                 inbox.tick(request_id, progress.clone(), wakes_all);
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn feeds_that_open_close_together_tick_together_and_never_late() {
+        let interval = Duration::from_secs(8);
+        let first = |ms| first_tick(Duration::from_millis(ms), interval).as_millis();
+        assert_eq!([0, 1, 999, 1_000, 20_500].map(first), [8_000, 8_000, 8_000, 9_000, 28_000]);
     }
 }
