@@ -9,6 +9,9 @@ if [[ $store = etcd && $(etcd --version) =~ Version:\ 3\.[0-6]\. ]]; then
     return
 fi
 
+# One test compares 300 lists of up to megabytes, which takes a minute on a busy machine.
+PYTEST+=(--timeout $((3 * TEST_SECONDS_MAX)))
+
 # run_tests NAME URL [ARGUMENT...]
 run_tests() {
     STORE=$store ENDPOINT=${2#http://} PYTHONDONTWRITEBYTECODE=1 \
