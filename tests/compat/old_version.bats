@@ -34,6 +34,14 @@ restart_both() {
     start_both "$@"
 }
 
+# With one voter, a restart of node2 causes no election.
+only_node1_votes() {
+    eventually ctl member transfer node1
+    ctl member seats 1
+    is_observer() { [ "$(of node2 status role)" = observer ]; }
+    eventually is_observer
+}
+
 has_rules() {
     [ "$(ctl --node "$1" access list -o json | jq -r '"\(.who) \(.rights[]) \(.prefix)"' | xargs)" = "$2" ]
 }
@@ -68,7 +76,7 @@ release_still_runs_it() {
 
 @test "an upgraded follower has a leader of the release raise the version to 6, and no further" {
     release_runs_version_5 --socket-group 70000
-    eventually ctl member transfer node1
+    only_node1_votes
     kill_node node2
     start_node node2 --socket-group 70000 --join "$(address node1)"
     wait_for node2 synced
@@ -124,10 +132,7 @@ release_still_runs_it() {
 @test "a history that a small member would cut stays complete, and nothing is raised" {
     can_mount
     release_runs_version_5
-    eventually ctl member transfer node1
-    ctl member seats 1
-    has_one_voter() { [ "$(of node2 status role)" = observer ]; }
-    eventually has_one_voter
+    only_node1_votes
     head -c 1000000 /dev/zero | tr '\0' v >value
     first=$(ctl put big -v <value)
     for _ in {1..12}; do ctl put big <value; done
@@ -140,7 +145,7 @@ release_still_runs_it() {
     start_node node1 --join "$(address node2)"
     eventually is_held node1 'would cut the history.*--history-size'
     release_still_runs_it
-    ctl get big --at "$first" | grep -q vvv
+    [[ $(ctl get big --rev "$first") == vvv* ]]
 }
 
 @test "a broadcast cluster is raised only if its keys fit into the quota" {
