@@ -201,14 +201,14 @@ start_limited_dns() {
 
 @test "with a role for some services, it loads them again only if the rules have changed" {
     start_limited_dns
+    # The only comparison with the node's checksum takes two requests.
+    eventually has_requests 2 scan
     reset_traffic
     ctl put services/app/b 192.0.2.4 --ttl 1h
     ctl txn 'put services/db/1 192.0.2.5; delete services/db/2; put services/web/b 192.0.2.6'
-    # The first comparison takes two, so the third shows that it is over.
-    eventually has_requests 3 scan
+    eventually resolves '192.0.2.3 192.0.2.4' app.service.distdb
     refute has_requests 1 list
     traffic_is_below 50000
-    resolves '192.0.2.3 192.0.2.4' app.service.distdb
     # The number of keys stays the same.
     ctl access allow role:dns read services/web/
     ctl access remove role:dns read services/app/

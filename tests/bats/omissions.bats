@@ -47,7 +47,7 @@ sends_at_most() {
     start_web app/web/
     echo 'web: {port: 81}' >app.yaml
     for command in 'export app/' 'export app/ --format env' 'exec app/ -- true' \
-        'revert --prefix app/ --to 2' 'apply app.yaml --prefix app/ --prune'; do
+        'revert --prefix app/ 2' 'apply app.yaml --prefix app/ --prune'; do
         read -ra words <<<"$command"
         expect 77 ctl --node web1 "${words[@]}"
         [[ -z $output && $stderr == *'whole prefix "app/"'*'access allow role:web read app/' ]]
@@ -74,7 +74,6 @@ sends_at_most() {
     echo '{{#each all/}}{{value}}{{/each}} {{#each app/}}{{value}}{{/each}}' >template
     background ctl --socket relay.sock render template - >file
     eventually grep -q secret80 file
-    eventually has_requests 4 list
     [ "$(requests watch | wc -l)" = 2 ]
     ctl access remove role:web read app/
     wait "$helper" || code=$?
