@@ -29,10 +29,7 @@ put_binary() {
             [ "$($program get --binary 'b\x00')" = 2 ]
             [[ $($program lease show 7 --binary) == *'a\x00\xff'* && -z $($program list) ]]
             $program backup "$program-$1.backup"
-            # The release can't read the backups of a later cluster version.
-            if [ "$1" != finalized ] || ! is_release_older; then
-                [[ $(old backup export "$program-$1.backup") == *'"key_b64":"YQD/"'* ]]
-            fi
+            [[ $(old backup export "$program-$1.backup") == *'"key_b64":"YQD/"'* ]]
             [[ $(ctl backup export "$program-$1.backup") == *'"key_b64":"YQD/"'* ]]
         done
         for url in "${urls[@]}"; do

@@ -42,12 +42,9 @@ serves_version() {
     no_key_is_lost broadcast
     eventually have_one_state node1 node2 node3
     ctl --node node1 backup after.backup
-    if is_release_older; then
-        bin=$released refused --node back --listen 127.0.0.1:0 --data-dir data-back --restore after.backup
-    else
-        bin=$released start_node after --restore after.backup
-        eventually holds after count "$(ctl --node node1 get count)"
-    fi
+    # Version 7 has not changed the format of backups.
+    bin=$released start_node after --restore after.backup
+    eventually holds after count "$(ctl --node node1 get count)"
     # A backup is the way back.
     bin=$released start_node back --restore before.backup
     eventually holds back saved before
