@@ -30,8 +30,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use distdb_protocol::client::{Error, ErrorKind};
-use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::client::Error;
+use distdb_protocol::ops::failure::{Applied, ErrorCode, Failure};
 use distdb_protocol::ops::range_watch::Progressed;
 use distdb_protocol::ops::request::Request;
 use tokio::time::{Instant, sleep_until};
@@ -385,7 +385,7 @@ impl WatchStream {
     fn on_ended(&mut self, id: i64, failure: Failure) -> Result<(), Status> {
         let code = failure.code;
         let floor = failure.floor;
-        let status = Status::from(Error::new(ErrorKind::Node(code), failure.message));
+        let status = Status::from(Error::from(failure).with_applied(Applied::No));
         let is_new = self.creates_before(id).is_some();
         if code == ErrorCode::SlowConsumer || code == ErrorCode::Overloaded && !is_new {
             self.pause(id);
