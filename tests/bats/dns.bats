@@ -201,8 +201,8 @@ start_limited_dns() {
 
 @test "with a role for some services, it loads them again only if the rules have changed" {
     start_limited_dns
-    # The only comparison with the node's checksum takes two requests.
-    eventually has_requests 2 scan
+    # It compares its copy with the node's checksum only once.
+    eventually grep -q '"checksum"' received
     reset_traffic
     ctl put services/app/b 192.0.2.4 --ttl 1h
     ctl txn 'put services/db/1 192.0.2.5; delete services/db/2; put services/web/b 192.0.2.6'
