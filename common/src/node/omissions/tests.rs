@@ -84,7 +84,10 @@ fn a_watch_with_progress_is_notified_of_each_change_at_once() {
     served.change_rule("access_allow", "app/");
     served.administer(&json!({ "op": "mode_set", "prefix": "app/fast/", "mode": "broadcast" }));
     let notices = [forbidden(), forbidden(), json!({}), json!({ "other_modes": true })];
-    let lines = notices.map(|omitted| json!({ "progress": 1, "omitted": omitted }));
+    let line =
+        |(omitted, revision): (Json, u64)| json!({ "progress": revision, "omitted": omitted });
+    // Of these changes, only that of a mode has a revision.
+    let lines = Vec::from_iter(notices.into_iter().zip([1, 1, 1, 2]).map(line));
     assert_eq!(served.watch_lines, lines);
 }
 

@@ -253,11 +253,11 @@ fn a_watch_of_a_range_gets_complete_keys_in_raft_mode_live_and_from_history() {
     let mut served = WatchTestNode::by(Mode::Raft);
     served.rest();
     served.submit(r#"{"op":"watch_range","id":1,"start":"b","end":"d","previous":true}"#);
-    served.submit(r#"{"op":"mode_set","prefix":"c","mode":"broadcast"}"#);
+    served.submit(r#"{"op":"mode_set","prefix":"c/","mode":"broadcast"}"#);
     served.now = served.now + std::time::Duration::from_secs(1);
     served.rest();
-    assert_eq!(served.node.mode_of("c"), Ok(Mode::Broadcast));
-    for key in ["a", "b", "c", "d", "b"] {
+    assert_eq!(served.node.mode_of("c/1"), Ok(Mode::Broadcast));
+    for key in ["a", "b", "c/1", "d", "b"] {
         served.put(key);
     }
     served.submit(r#"{"op":"delete_range","prefix":""}"#);
