@@ -34,6 +34,9 @@ use crate::step::Effects;
 /// looks for gateways this long after its start, and counts one this long after it has left.
 const GATEWAY_TIME: Duration = Duration::from_secs(2);
 
+/// How long a member looks for a gateway if it has had one. An operator may start the two by hand.
+const KNOWN_GATEWAY_TIME: Duration = Duration::from_secs(30);
+
 #[derive(Debug, Default)]
 pub(super) struct RaiseChecks {
     /// When this node began to look for gateways.
@@ -90,11 +93,15 @@ impl Node {
     }
 
     fn report_exposure(&mut self, now: Time, effects: &mut Effects<Self>) {
+        let has_had = |raft_mode| has_had_open_gateway(raft_mode, self.config.node);
+        let expects_gateway = self.raft_mode.as_ref().is_some_and(has_had);
         let RaiseChecks { began_at, gateway_seen_at, exposures, .. } = &mut self.raise_checks;
         if self.waits.has_guarded_gateway() {
             *gateway_seen_at = Some(now);
         }
-        if now.since(*began_at.get_or_insert(now)) < GATEWAY_TIME {
+        let is_late = expects_gateway && gateway_seen_at.is_none();
+        let looking_time = if is_late { KNOWN_GATEWAY_TIME } else { GATEWAY_TIME };
+        if now.since(*began_at.get_or_insert(now)) < looking_time {
             return;
         }
         let has_guarded_gateway = gateway_seen_at.is_some_and(|at| now.since(at) < GATEWAY_TIME);
@@ -140,10 +147,16 @@ impl Node {
     /// Whether the raise must wait for the absent member `id`, because its socket's group may need
     /// a rule, it has had a gateway, or its memory may be too small.
     fn may_be_harmed(&self, raft_mode: &RaftMode, id: NodeId, name: &NodeName) -> bool {
-        let state = raft_mode.state();
-        let has_gateway = state.client_urls.contains_key(&id) && !state.accounts.is_enabled();
-        !state.rules.has_local() || has_gateway || self.may_be_too_small(name)
+        !raft_mode.state().rules.has_local()
+            || has_had_open_gateway(raft_mode, id)
+            || self.may_be_too_small(name)
     }
+}
+
+/// Whether the member `id` has had a gateway, and etcd's authentication is off.
+fn has_had_open_gateway(raft_mode: &RaftMode, id: NodeId) -> bool {
+    let state = raft_mode.state();
+    state.client_urls.contains_key(&id) && !state.accounts.is_enabled()
 }
 
 fn not_yet(message: String) -> Failure {
