@@ -45,6 +45,17 @@ revision() {
     ctl call status | jq .result.revision
 }
 
+@test "a request's own fences neither get lost nor replace those of its job" {
+    ctl queue push jobs item
+    save_variables ctl queue take jobs --
+    token=$(ctl lock other -- printenv DISTDB_TOKEN)
+    put="\"key\":\"k\",\"value\":\"late\""
+    expect 65 ctl txn "{\"then\":[{\"op\":\"put\",$put}],\"fences\":{\"token\":1}}"
+    refute late distdbctl call put "{$put,\"fences\":{\"token\":$token}}"
+    expect 1 ctl get k
+    ctl call put "{$put,\"fences\":{\"token\":$token}}"
+}
+
 @test "T6: a put that waits in a paused node does not overwrite the next holder's value" {
     needs_members
     for node in node2 node3; do start_node $node --join "$(invite node1)"; done

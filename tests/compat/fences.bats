@@ -61,6 +61,20 @@ nothing_late_is_written() {
     nothing_late_is_written
 }
 
+@test "before finalizing, a batch checks its lock again after it has waited" {
+    setup_node
+    upgrade_node
+    printf '%s\n' 'incr n' 'wait key go' 'incr n' >lines
+    background ctl lock l -- sh -c 'env | grep ^DISTDB_FENCES= >holder; tail -f /dev/null'
+    eventually test -s holder
+    background late holder distdbctl batch --file lines
+    eventually holds node1 n 1
+    ctl lease revoke "$(ctl leader l -o json | jq -r .lease)"
+    ctl lock l -- distdbctl put go 1
+    refute wait "$helper"
+    holds node1 n 1
+}
+
 @test "before finalizing, a transaction under a lock has the answer that it has outside" {
     setup_node
     for side in a b; do

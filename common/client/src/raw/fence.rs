@@ -47,9 +47,9 @@ impl WriteFences {
         self.guards.is_empty() && self.jobs_of_session().next().is_none()
     }
 
-    /// Returns whether `call` may need a fence. A call that has its own `fences` keeps them.
+    /// Returns whether `call` may need a fence.
     pub fn concern(&self, call: &Call) -> bool {
-        !self.is_empty() && call.fences.is_empty() && call.request.writes_keys()
+        !self.is_empty() && call.request.writes_keys()
     }
 
     /// Returns the name and value of the variable for the command of a job, which holds the lock or

@@ -150,6 +150,7 @@ impl Fencing {
             fences.token = None;
         }
         let Some(modes) = &self.modes_before_finalize else {
+            let fences = fences.around(call.fences);
             return Ok(FencedCall { call: Call { fences, ..call }, scope, replaced: None });
         };
         let plan = before_finalize::plan(&call, fences, modes);

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError};
+use std::time::{Duration, Instant};
 
 use distdb_client::raw::PipelinedRequestWriter;
 use distdb_protocol::client::fence::{FenceScope, FencedCall, Fencing};
@@ -15,6 +16,10 @@ use crate::connect::pipeline::source::{
     InvalidInputLine, PipelineReadOutcome, PipelineRequestSource,
 };
 use crate::error::CliError;
+
+/// Before `upgrade finalize`, some writes rely on a check of their fences. A pipeline's writes share
+/// one check for this long, even if a slow reader of its output holds them up.
+const FENCING_AGE_MAX: Duration = Duration::from_millis(100);
 
 /// An input line of a pipeline, as the thread that sends requests hands it to the thread that reads
 /// the replies.
@@ -57,8 +62,10 @@ pub(super) struct PipelineRequestSender<T> {
     order: Order,
     /// Decides how writes are fenced. It connects only if it has to ask the node.
     client: CliNodeClient,
-    /// How to fence the writes of the buffered input; `None` until the first of them.
+    /// How to fence the next writes; `None` after each wait for input or answers.
     fencing: Option<Fencing>,
+    /// When `fencing` was learned.
+    fencing_at: Instant,
     /// The fences of the last fenced write.
     last_scope: Option<FenceScope>,
     session: Option<Arc<PipelinedSession>>,
@@ -81,6 +88,7 @@ impl<T> PipelineRequestSender<T> {
             order,
             client,
             fencing: None,
+            fencing_at: Instant::now(),
             last_scope: None,
             session,
             id: 0,
@@ -167,6 +175,7 @@ impl<T> PipelineRequestSender<T> {
             self.answered.recv().map_err(|_| PipelineReceiverGone)?;
             self.unanswered -= 1;
         }
+        self.fencing = None;
         Ok(())
     }
 
@@ -189,6 +198,9 @@ impl<T> PipelineRequestSender<T> {
         };
         if !self.client.may_fence(&call) {
             return Ok((typed.unwrap_or_else(|| call.to_line()), None));
+        }
+        if self.fencing.is_none() || self.fencing_at.elapsed() > FENCING_AGE_MAX {
+            (self.fencing, self.fencing_at) = (None, Instant::now());
         }
         let fenced = self.client.fence(&mut self.fencing, &call)?;
         Ok((fenced.call.to_line(), Some(Box::new((*call, fenced)))))
