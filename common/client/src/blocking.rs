@@ -169,8 +169,8 @@ impl Client {
         run_blocking(refuse_ambiguous(&mut driver::BlockingDriver::of(self), prefix))
     }
 
-    fn refuse_other_modes(&self, span: &Span) -> Result<(), Error> {
-        run_blocking(refuse_other_modes(&mut driver::BlockingDriver::of(self), span))
+    fn refuse_other_modes(&self, spans: &[Span]) -> Result<(), Error> {
+        run_blocking(refuse_other_modes(&mut driver::BlockingDriver::of(self), spans))
     }
 
     fn request<R: DeserializeOwned>(

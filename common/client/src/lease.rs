@@ -40,8 +40,8 @@ pub struct Lock {
 impl Lock {
     /// Describes the exclusive lock `name`, with no limit on the wait for it.
     ///
-    /// If the client has never reached a node, as with a mistyped socket, acquiring the lock fails
-    /// after the client's timeout, or after [`Lock::wait`]. Later outages are waited out.
+    /// If this is the client's first contact with a node, an outage or a mistyped socket makes it
+    /// fail after the client's timeout, or after [`Lock::wait`]. Later outages are waited out.
     pub fn new(name: &str) -> Self {
         Self {
             name: name.to_owned(),

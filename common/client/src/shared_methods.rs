@@ -89,7 +89,7 @@ macro_rules! methods {
         /// range that has a key in causal or broadcast mode.
         pub $($async)? fn delete_range(&self, start: &str, end: &str) -> Result<u64, Error> {
             let span = crate::txn::to_deleted_range(start, end)?;
-            self.refuse_other_modes(&span)$($await)*?;
+            self.refuse_other_modes(std::slice::from_ref(&span))$($await)*?;
             let arguments = distdb_protocol::ops::scan::DeleteRange::new(span);
             Ok(self.call::<crate::op::DeleteRange>(arguments)$($await)*?.deleted)
         }
@@ -112,6 +112,8 @@ macro_rules! methods {
             for prefix in &deleted_prefixes {
                 self.refuse_ambiguous(prefix)$($await)*?;
             }
+            let deleted_ranges = distdb_protocol::client::txn::deleted_ranges(&request);
+            self.refuse_other_modes(&deleted_ranges)$($await)*?;
             let (_, line) = self.request::<IgnoredAny>(Call::new(request.clone()))$($await)*?;
             crate::TxnResult::of(&sent, &request, &line)
         }
@@ -167,9 +169,12 @@ pub(crate) async fn refuse_ambiguous(driver: &mut impl Driver, prefix: &str) -> 
     Err(invalid(ErrorCode::BadRequest, message).with_hint(hint))
 }
 
-/// Fails if a deletion of `span` would skip a key, because that is not in raft mode.
-pub(crate) async fn refuse_other_modes(driver: &mut impl Driver, span: &Span) -> Result<(), Error> {
-    let Some((key, mode)) = key_of_other_mode(driver, span).await? else { return Ok(()) };
+/// Fails if a deletion of `spans` would skip a key, because that is not in raft mode.
+pub(crate) async fn refuse_other_modes(
+    driver: &mut impl Driver,
+    spans: &[Span],
+) -> Result<(), Error> {
+    let Some((key, mode)) = key_of_other_mode(driver, spans).await? else { return Ok(()) };
     let message = format!("{key} is in {} mode, but a range needs raft mode", mode.as_str());
     let hint = "select only keys in raft mode, or use delete_prefix";
     Err(invalid(ErrorCode::ModeMismatch, message).with_hint(hint))

@@ -203,8 +203,8 @@ impl Client {
         outcome
     }
 
-    async fn refuse_other_modes(&self, span: &Span) -> Result<(), Error> {
-        refuse_other_modes(&mut driver::TokioDriver::of(self), span).await
+    async fn refuse_other_modes(&self, spans: &[Span]) -> Result<(), Error> {
+        refuse_other_modes(&mut driver::TokioDriver::of(self), spans).await
     }
 
     async fn refuse_ambiguous(&self, prefix: &str) -> Result<(), Error> {

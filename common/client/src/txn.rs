@@ -300,7 +300,8 @@ impl Op {
 
     /// Creates an operation that removes the keys from `start` up to, but not including, `end`.
     ///
-    /// The transaction is refused if `start` or `end` is empty.
+    /// The transaction is refused if `start` or `end` is empty, or if the range has a key in
+    /// causal or broadcast mode.
     pub fn delete_range(start: &str, end: &str) -> Self {
         Self::bounded(to_deleted_range(start, end).map(DeleteRange::new).map(Step::DeleteRange))
     }

@@ -60,12 +60,15 @@ pub(crate) fn refuse_neighbour(search: &NeighbourSearch<'_>) -> Result<(), CliEr
     Err(Failure::bad_request(message).with_hint(hint).into())
 }
 
-/// Fails if `span` has a key in causal or broadcast mode, which a request for a range would skip.
-pub(crate) fn refuse_other_modes(client: &mut CliNodeClient, span: &Span) -> Result<(), CliError> {
-    let found = run_blocking(key_of_other_mode(&mut SessionlessDriver(client), span))?;
+/// Fails if one of `spans` has a key in causal or broadcast mode, which a request for a range would skip.
+pub(crate) fn refuse_other_modes(
+    client: &mut CliNodeClient,
+    spans: &[Span],
+) -> Result<(), CliError> {
+    let found = run_blocking(key_of_other_mode(&mut SessionlessDriver(client), spans))?;
     let Some((key, mode)) = found else { return Ok(()) };
     let key = excerpt::key(key.as_str());
-    let message = format!("{key} is in {} mode, but these flags need raft mode", mode.as_str());
+    let message = format!("{key} is in {} mode, but a range needs raft mode", mode.as_str());
     let hint = "select only keys in raft mode, or use a plain list or delete --prefix";
     Err(Failure::new(ErrorCode::ModeMismatch, message).with_hint(hint).into())
 }

@@ -72,20 +72,22 @@ impl RangeFlags {
         let is_range = self.are_given();
         let prefix = match span.cover() {
             Selection::Prefix(cover) if is_range => cover,
-            Selection::Prefix(_) | Selection::Key(_) => named,
+            Selection::Prefix(_) | Selection::Key(_) => named.clone(),
         };
-        Ok(KeyScope { prefix, with_binary: span.with_binary(), span, is_range })
+        Ok(KeyScope { named, prefix, with_binary: span.with_binary(), span, is_range })
     }
 }
 
 /// The keys that a user has selected with a prefix, a range, or both.
 #[derive(Debug)]
 pub(crate) struct KeyScope {
+    /// The prefix that the user has given, which may be ambiguous; empty if there is none.
+    pub(crate) named: String,
     /// A prefix of all these keys.
     pub(crate) prefix: String,
     pub(crate) span: Span,
     with_binary: Span,
-    /// Whether the user has given a bound, so that `prefix` has only one reading.
+    /// Whether the user has given a bound.
     pub(crate) is_range: bool,
 }
 

@@ -112,6 +112,24 @@ def test_a_revert_or_export_selects_what_a_deletion_does(node, db, fill, tmp_pat
         fill()
 
 
+def test_no_other_flag_lets_a_vague_prefix_pass(node, db, fill):
+    before = str(db.put("other", ""))
+    fill()
+    bound = ["--start", "users/1/a"]
+    step = {"op": "delete_range", "prefix": "users/1", "start": "users/1/a"}
+    for words in [
+        ["export", "", "--format", "env"],
+        ["export", "/", "--format", "env"],
+        ["export", "users/1", *bound],
+        ["revert", "--prefix", "users/1", *bound, before],
+        ["delete", "--prefix", "users/1", *bound],
+        ["txn", json.dumps({"op": "transact", "then": [step]})],
+    ]:
+        refused = run(node, *words)
+        assert (refused.returncode in (2, 65), refused.stdout) == (True, ""), words
+    assert all(db.get(key) for key in KEYS)
+
+
 def test_a_name_without_a_slash_is_a_folder_or_refused(node, db):
     for key in ["web/a", "web-admin/b"]:
         db.put(key, "1")

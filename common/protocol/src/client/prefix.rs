@@ -157,29 +157,34 @@ impl<'a> NeighbourSearch<'a> {
     }
 }
 
-/// Returns a key of `span` that is in causal or broadcast mode, with that mode. A request for a
-/// range would skip it. Keys that this user may not read are not found.
+/// Returns a key in one of the ranges `spans` that is in causal or broadcast mode, with that mode. A
+/// request for a range would skip it. Keys that this user may not read are not found.
 pub async fn key_of_other_mode(
     driver: &mut impl Driver,
-    span: &Span,
+    spans: &[Span],
 ) -> Result<Option<(Key, Mode)>, Error> {
-    let (Ok((start, end)), Selection::Prefix(cover)) = (span.bounds(), span.cover()) else {
+    if spans.is_empty() {
         return Ok(None);
-    };
+    }
     let modes = modes_of(&driver.status().await?).ok_or_else(decode::contradictory)?;
     let text = |bound: &[u8]| String::from_utf8(bound.to_vec()).ok();
-    let bounds = Range { start: text(start), end: end.and_then(text), ..Range::new() };
-    for (prefix, rule) in modes.rows() {
-        let mode = rule.mode();
-        if mode == Mode::Raft || !modes.may_have(&cover, mode) {
+    for span in spans {
+        let (Ok((start, end)), Selection::Prefix(cover)) = (span.bounds(), span.cover()) else {
             continue;
-        }
-        let range = Range { prefix: prefix.clone(), read: Some(Read::Stale), ..bounds.clone() };
-        let is_skipped = |key: &Key| span.has(key) && modes.mode_of(key.as_str()) == mode;
-        match find_key(driver, range, is_skipped).await {
-            Ok((Some(key), _)) => return Ok(Some((key, mode))),
-            Err(error) if error.code() != Some(ErrorCode::Denied) => return Err(error),
-            Ok((None, _)) | Err(_) => {}
+        };
+        let bounds = Range { start: text(start), end: end.and_then(text), ..Range::new() };
+        for (prefix, rule) in modes.rows() {
+            let mode = rule.mode();
+            if mode == Mode::Raft || !modes.may_have(&cover, mode) {
+                continue;
+            }
+            let range = Range { prefix: prefix.clone(), read: Some(Read::Stale), ..bounds.clone() };
+            let is_skipped = |key: &Key| span.has(key) && modes.mode_of(key.as_str()) == mode;
+            match find_key(driver, range, is_skipped).await {
+                Ok((Some(key), _)) => return Ok(Some((key, mode))),
+                Err(error) if error.code() != Some(ErrorCode::Denied) => return Err(error),
+                Ok((None, _)) | Err(_) => {}
+            }
         }
     }
     Ok(None)

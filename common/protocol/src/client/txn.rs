@@ -54,6 +54,30 @@ pub fn orders_number_as_bytes(relation: Relation, value: &Value) -> bool {
     !matches!(relation, Relation::Equal | Relation::NotEqual) && Number::is_valid(value.as_bytes())
 }
 
+/// Returns the ranges that `request` may delete, for which the node skips keys outside raft mode. The
+/// range of all keys is left out, because it means all those in raft mode.
+pub fn deleted_ranges(request: &Request) -> Vec<Span> {
+    fn add(transaction: &Transaction, spans: &mut Vec<Span>) {
+        for step in transaction.then.iter().chain(&transaction.otherwise) {
+            if let Step::Transact(inner) = step {
+                add(inner, spans);
+            } else if let Step::DeleteRange(DeleteRange { span, .. }) = step
+                && span.bounds().is_ok_and(|(start, end)| !start.is_empty() || end.is_some())
+            {
+                spans.push(span.clone());
+            }
+        }
+    }
+    let mut spans = Vec::new();
+    // The node refuses a `txn` that concerns another mode.
+    if !matches!(request, Request::Txn(_))
+        && let Some(transaction) = general(request)
+    {
+        add(&transaction, &mut spans);
+    }
+    spans
+}
+
 /// Extracts the [`Transaction`] from a `txn`, `transact` or `transact_fenced` request. Returns
 /// `None` if `request` is not a valid transaction.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the others are no transactions")]

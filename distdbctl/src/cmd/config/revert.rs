@@ -70,7 +70,9 @@ pub(crate) fn revert(
             (name, RevisionOrTime::read(&point.to_string_lossy()).map_err(wrong)?.warned(output))
         }
         _ => {
-            let error = CliError::usage("expected KEY REVISION, or --prefix PREFIX REVISION");
+            let usual = "KEY REVISION, or --prefix PREFIX REVISION";
+            let operands = if is_range { "only a REVISION" } else { usual };
+            let error = CliError::usage(format!("expected {operands}"));
             let lacks_revision = words.len() == 1 && args.when.moment().is_none();
             let advice = match (&args.prefix, &args.key) {
                 (Some(prefix), _) if lacks_revision => Some(format!(
@@ -126,11 +128,9 @@ fn revert_prefix(
         output.escape_controls();
     }
     omissions::require_whole(client, now.omitted.as_ref(), &scope.span)?;
-    if !scope.is_range {
-        let keys = then.settings.keys().chain(now.settings.keys());
-        let search = prefix_checks::search_neighbours(client, prefix.as_bytes(), None)?;
-        prefix_checks::refuse_neighbour(&search.and(keys))?;
-    }
+    let keys = then.settings.keys().chain(now.settings.keys());
+    let search = prefix_checks::search_neighbours(client, scope.named.as_bytes(), None)?;
+    prefix_checks::refuse_neighbour(&search.and(keys))?;
     if then.key_count() == 0 && now.key_count() == 0 {
         let verb = if scope.is_range { "was" } else { "had it" };
         let message = format!("{}, and none {verb} then", scope.no_key());

@@ -55,7 +55,7 @@ pub(crate) fn delete(delete: DeleteArgs) -> Result<PreparedRequest, CliError> {
     if delete.prefix.is_some() {
         prefix_checks::refuse_accidental(&prefix, "use --all if that is what you want")?;
     }
-    let may_have_neighbours = lacks_separator(&prefix) && !delete.bounds.are_given();
+    let may_have_neighbours = lacks_separator(&prefix);
     let prepared = unchecked(delete)?;
     let range = prepared.request.span().cloned();
     if !may_have_neighbours && range.is_none() {
@@ -65,7 +65,7 @@ pub(crate) fn delete(delete: DeleteArgs) -> Result<PreparedRequest, CliError> {
         if may_have_neighbours {
             prefix_checks::refuse_ambiguous(client, &prefix, None)?;
         }
-        range.as_ref().map_or(Ok(()), |span| prefix_checks::refuse_other_modes(client, span))
+        prefix_checks::refuse_other_modes(client, range.as_slice())
     }))
 }
 

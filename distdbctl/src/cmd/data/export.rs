@@ -28,7 +28,6 @@ use crate::error::{CliError, CliErrorCode};
 use crate::flags::FreshnessFlags;
 use crate::formats::env_variables::EnvNamingFlags;
 use crate::formats::export_lines::{ExportLine, ExportTrailer, TTL_MS_MIN};
-use crate::operands;
 use crate::output::CliOutputStreams;
 use crate::output::answer;
 
@@ -64,23 +63,21 @@ pub(crate) fn export(
     export: &ExportArgs,
     output: &mut CliOutputStreams,
 ) -> Result<CliExitCode, CliError> {
+    let scope = export.bounds.select(export.prefix.as_deref(), ALL_KEYS_HINT)?;
     let read = export.freshness.read();
     if export.format == ExportFormat::Env {
-        if export.bounds.are_given() {
+        if scope.is_range {
             return Err(CliError::usage("--format env takes a folder, and no --start or --end"));
         }
-        let prefix = folder_of(&operands::prefix(export.prefix.as_deref())?);
+        let prefix = folder_of(&scope.named);
         let range = Range { prefix, read, ..Range::new() };
         return export_variables(client, range, &export.naming, output);
     }
     if export.naming != EnvNamingFlags::default() {
         return Err(CliError::usage("--upper and --allow need --format env"));
     }
-    let scope = export.bounds.select(export.prefix.as_deref(), ALL_KEYS_HINT)?;
     let prefix = scope.prefix.clone();
-    if !scope.is_range {
-        prefix_checks::refuse_ambiguous(client, prefix.as_bytes(), read)?;
-    }
+    prefix_checks::refuse_ambiguous(client, scope.named.as_bytes(), read)?;
     let mut lookup = KeyMetadataLookup::new(client, &prefix, read)?;
     let mut lines = 0;
     let why_inconsistent = read_all(client, Range { read, ..scope.to_list() }, |mut items| {
@@ -112,7 +109,7 @@ pub(crate) fn refuse_nothing(scope: &KeyScope, lines: u64) -> Result<(), CliErro
         return Ok(());
     }
     let failure = Failure::new(ErrorCode::NotFound, scope.no_key());
-    Err(failure.with_hint("export takes a prefix without wildcards, and writes to stdout").into())
+    Err(failure.with_hint("export takes no wildcards, and writes to stdout").into())
 }
 
 /// Reads the keys to export, and passes them to `take`: first the UTF-8 keys, then the binary ones.

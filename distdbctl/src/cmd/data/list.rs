@@ -99,9 +99,9 @@ pub(crate) fn list(list: &ListArgs) -> Result<PreparedRequest, CliError> {
         if list.when.moment().is_some() {
             return Ok(prepared);
         }
-        return Ok(
-            prepared.checking(move |client| prefix_checks::refuse_other_modes(client, &span))
-        );
+        return Ok(prepared.checking(move |client| {
+            prefix_checks::refuse_other_modes(client, std::slice::from_ref(&span))
+        }));
     }
     let range = Range {
         prefix: prefix(list.prefix.as_deref())?,

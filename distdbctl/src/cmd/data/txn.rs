@@ -58,7 +58,11 @@ const TEXT_BYTES_MAX: u64 = 4 * distdb_protocol::sizes::LINE_BYTES_MAX as u64;
 
 pub(crate) fn txn(txn: TxnArgs) -> Result<PreparedRequest, CliError> {
     let text = read(&txn)?;
-    let (Call { request, once, .. }, mut prefixes) = parse(&text)?;
+    let (Call { request, once, fences, .. }, mut prefixes) = parse(&text)?;
+    if !fences.is_empty() {
+        let failure = Failure::bad_request("txn does not accept the field `fences`");
+        return Err(failure.with_hint("give --fence TOKEN, or use distdbctl call").into());
+    }
     let is_etcdctl_syntax = !is_json(&text) && dialect::is_etcdctl_syntax(&text);
     let once = match (txn.once.once, once) {
         (Some(flag), Some(field)) if flag != field => {
@@ -70,18 +74,20 @@ pub(crate) fn txn(txn: TxnArgs) -> Result<PreparedRequest, CliError> {
         Some(token) => fenced(&request, token)?,
         None => request,
     };
+    let ranges = client::txn::deleted_ranges(&request);
     let sent = request.clone();
     let view = move |line: &[u8]| results::answer(&sent, line, is_etcdctl_syntax);
     let prepared = PreparedRequest::viewing(request, Box::new(view));
     let prepared = PreparedRequest { once, ..prepared };
     prefixes.retain(|prefix| lacks_separator(prefix));
-    if prefixes.is_empty() {
+    if prefixes.is_empty() && ranges.is_empty() {
         return Ok(prepared);
     }
     Ok(prepared.checking(move |client| {
-        prefixes
-            .iter()
-            .try_for_each(|prefix| prefix_checks::refuse_ambiguous(client, prefix.as_bytes(), None))
+        for prefix in &prefixes {
+            prefix_checks::refuse_ambiguous(client, prefix.as_bytes(), None)?;
+        }
+        prefix_checks::refuse_other_modes(client, &ranges)
     }))
 }
 
@@ -125,7 +131,7 @@ fn parse(text: &str) -> Result<(Call, Vec<String>), CliError> {
     Ok((call, deleted_prefixes(&members)?))
 }
 
-/// Returns the prefixes that a transaction or step in JSON deletes as a whole, at any level. The
+/// Returns the prefixes that a transaction or step in JSON deletes, at any level. The
 /// parsed request can't tell, because it holds a prefix in the same way as a range. Fails if an
 /// empty variable has probably made a deletion too wide.
 fn deleted_prefixes(step: &serde_json::Value) -> Result<Vec<String>, Failure> {
@@ -139,8 +145,8 @@ fn deleted_prefixes(step: &serde_json::Value) -> Result<Vec<String>, Failure> {
         return Err(Failure::bad_request("the start or the end of a range to delete is empty")
             .with_hint("omit the field for a range that is open at that end"));
     }
-    let prefix = step["prefix"].as_str().filter(|_| bounds.iter().all(|bound| bound.is_null()));
-    if prefix.is_some_and(is_accidental) {
+    let prefix = step["prefix"].as_str();
+    if prefix.is_some_and(is_accidental) && bounds.iter().all(|bound| bound.is_null()) {
         let hint = "for those keys, write delete --all or delete --start / --end 0 in a text";
         return Err(Failure::bad_request("a prefix is empty, or only a slash").with_hint(hint));
     }

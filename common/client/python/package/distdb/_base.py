@@ -45,7 +45,7 @@ class Client(Wrapper[_native.Client]):
 
         `socket` is the path of a node's socket, or a list of paths to fail over between. Without
         it, the client chooses its node as distdbctl does, by DISTDB_SOCKET or DISTDB_NODE. Without
-        those, it takes the only socket of this machine, and raises Unavailable if there is none.
+        those, it takes the only socket of this machine, for which requests wait if need be.
 
         A request is retried for `timeout` seconds. With `session`, each read is at least as new as
         all that this client has seen. `daemon_user` names a further user whose socket the client

@@ -57,10 +57,8 @@ pub(super) fn export(
     );
     rows.retain(|(key, mode, ..)| scope.has(key) && state.modes.mode_of(key.as_str()) == *mode);
     rows.sort_by_key(|(key, ..)| (key.is_binary(), *key));
-    if !scope.is_range {
-        let search = NeighbourSearch::among(prefix.as_bytes(), rows.iter().map(|(key, ..)| *key));
-        prefix_checks::refuse_neighbour(&search)?;
-    }
+    let search = NeighbourSearch::among(scope.named.as_bytes(), rows.iter().map(|(key, ..)| *key));
+    prefix_checks::refuse_neighbour(&search)?;
     let lines = rows.len() as u64;
     refuse_nothing(scope, lines)?;
     for (key, mode, ttl_ms, value) in rows {
