@@ -122,7 +122,6 @@ fn revert_prefix(
     is_dry_run: bool,
     output: &mut CliOutputStreams,
 ) -> Result<CliExitCode, CliError> {
-    let prefix = &scope.prefix;
     let (then, now) = PrefixSnapshot::read_changed(client, scope, at)?;
     if now.has_binary {
         output.escape_controls();
