@@ -8,8 +8,7 @@ use std::num::NonZeroU64;
 use distdb_input::variables::Variables;
 use distdb_protocol::client::{Error, ErrorKind};
 use distdb_protocol::identity::NodeName;
-use distdb_protocol::ops::failure::{Applied, ErrorCode, Failure};
-use distdb_protocol::ops::reason::Reason;
+use distdb_protocol::ops::failure::{Applied, ErrorCode, Failure, Reason};
 use serde::Serialize;
 
 use crate::error::exit::CliExitCode;

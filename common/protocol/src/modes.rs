@@ -8,9 +8,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::key::{Key, text_prefix};
+use crate::key::Key;
 use crate::modes::change::ModeChange;
-use crate::ops::span::Span;
 use crate::sizes::{CONTENTS_BYTES_MAX, KEY_BYTES_MAX};
 
 /// How the keys below a prefix are replicated.
@@ -303,18 +302,6 @@ impl ModeTable {
     /// mode `mode`.
     pub fn may_have(&self, prefix: &str, mode: Mode) -> bool {
         self.mode_of(prefix) == mode || self.rules_below(prefix).any(|rule| rule.mode() == mode)
-    }
-
-    /// Returns whether every key in `span`, stored or not, is in raft mode.
-    pub fn is_all_raft(&self, span: &Span) -> bool {
-        let (start, end) = match span.bounds() {
-            Ok(bounds) => bounds,
-            Err(key) => return self.mode_of(key.as_str()) == Mode::Raft,
-        };
-        let first = Some(text_prefix(start).to_owned());
-        std::iter::successors(first, |key| self.end_of_row(key))
-            .take_while(|key| end.is_none_or(|end| key.as_bytes() < end))
-            .all(|key| self.mode_of(&key) == Mode::Raft)
     }
 
     /// Iterates over the replication rules of all prefixes in the table that begin with `prefix`.

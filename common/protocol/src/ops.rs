@@ -58,7 +58,6 @@ mod open_enum;
 pub mod placement;
 pub mod put_many;
 pub mod range_watch;
-pub mod reason;
 pub mod reply;
 pub mod request;
 mod rules;

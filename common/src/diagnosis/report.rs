@@ -26,7 +26,7 @@ impl Node {
             None => &[Mode::Broadcast],
         };
         let features = features.iter().map(|mode| mode.as_str());
-        let has_fences = ops::fences::VERSION_GATE.is_in(self.cluster_version());
+        let has_fences = ops::version::FENCES.is_in(self.cluster_version());
         let features = features.chain(has_fences.then_some(ops::fences::FEATURE));
         let features = features.chain(has_faults.then_some("faults")).map(str::to_owned).collect();
         Hello {

@@ -177,7 +177,7 @@ impl RangeRequest {
         if self.span.is_text_only() {
             omitted.binary = self.moments.iter().map(count).max().unwrap_or(0);
         }
-        omitted.other_modes = self.sees_only_raft_mode && !state.modes.is_all_raft(&self.span);
+        omitted.other_modes = self.sees_only_raft_mode && !self.span.is_all_raft(&state.modes);
         Review { omitted, visible }
     }
 

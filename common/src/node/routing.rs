@@ -3,9 +3,8 @@
 use distdb_protocol::access::ends_in_name;
 use distdb_protocol::modes::{Mode, Rule};
 use distdb_protocol::ops::admin::Cancel;
-use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::failure::{ErrorCode, Failure, Reason};
 use distdb_protocol::ops::keys::{Element, Range, Resolve, Selection};
-use distdb_protocol::ops::reason::Reason;
 use distdb_protocol::ops::reply::Reply;
 use distdb_protocol::ops::request::{Call, Request, unknown};
 use distdb_protocol::ops::served::NodeLocalRequest;

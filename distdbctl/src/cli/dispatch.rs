@@ -1,7 +1,6 @@
 //! Calls the code of the command that was parsed.
 
-use distdb_protocol::ops::failure::ErrorCode;
-use distdb_protocol::ops::reason::Reason;
+use distdb_protocol::ops::failure::{ErrorCode, Reason};
 
 use crate::cli::args::CliArgs;
 use crate::cli::command_table::Command;

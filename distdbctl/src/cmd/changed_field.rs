@@ -10,8 +10,7 @@
 use clap::Args as ClapArgs;
 use distdb_protocol::ops::access::AccessRules;
 use distdb_protocol::ops::cluster::Transferred;
-use distdb_protocol::ops::failure::ErrorCode;
-use distdb_protocol::ops::reason::Reason;
+use distdb_protocol::ops::failure::{ErrorCode, Reason};
 use distdb_protocol::ops::reply::{Compacted, Revoked};
 use distdb_protocol::ops::request::Request;
 use distdb_protocol::ops::status::Status;

@@ -29,6 +29,7 @@ use crate::cmd::printing::differences;
 use crate::cmd::ranges::KeyScope;
 use crate::connect::binary_keys;
 use crate::connect::client::{CliNodeClient, decode};
+use crate::connect::omissions;
 use crate::error::CliError;
 use crate::error::exit::CliExitCode;
 use crate::operands;
@@ -322,11 +323,11 @@ fn deleted_binary_items(
 ) -> Result<Vec<Item>, CliError> {
     let mut deleted = BTreeMap::new();
     let span = Span::prefix(prefix);
-    binary_keys::pages(client, &span, Some(then), |items| {
+    omissions::binary_pages(client, &span, Some(then), |items| {
         deleted.extend(items.into_iter().map(|item| (item.key.clone(), item)));
         Ok(())
     })?;
-    binary_keys::pages(client, &span, Some(now), |items| {
+    omissions::binary_pages(client, &span, Some(now), |items| {
         for item in items {
             deleted.remove(&item.key);
         }

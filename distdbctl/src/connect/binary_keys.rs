@@ -6,14 +6,10 @@ use std::os::unix::ffi::OsStrExt;
 use clap::Args as ClapArgs;
 use distdb_protocol::key::Key;
 use distdb_protocol::ops::failure::Failure;
-use distdb_protocol::ops::keys::{Moment, Read};
-use distdb_protocol::ops::reply::Item;
-use distdb_protocol::ops::request::Request;
-use distdb_protocol::ops::scan::{Page, Scan};
+use distdb_protocol::ops::keys::Moment;
+use distdb_protocol::ops::scan::Scan;
 use distdb_protocol::ops::span::Span;
 
-use crate::connect::client::CliNodeClient;
-use crate::connect::omissions;
 use crate::error::CliError;
 use crate::flags::arguments;
 use crate::formats::dollar_quote;
@@ -78,21 +74,4 @@ pub(crate) fn scan(span: Span, at: Option<Moment>) -> Scan {
         None => {}
     }
     scan
-}
-
-/// Reads only the binary keys of a range, page by page. Fails if some may be forbidden.
-pub(crate) fn pages(
-    client: &mut CliNodeClient,
-    span: &Span,
-    at: Option<Moment>,
-    mut take: impl FnMut(Vec<Item>) -> Result<(), CliError>,
-) -> Result<(), CliError> {
-    let span = span.with_binary();
-    let mut scan = scan(span.clone(), at);
-    scan.read = Some(Read::Stale);
-    omissions::whole_pages(client, Request::Scan(scan), &span, |_, mut page: Page| {
-        page.items.retain(|item| item.key.is_binary());
-        take(page.items)
-    })?;
-    Ok(())
 }

@@ -10,8 +10,9 @@ use distdb_protocol::key::Key;
 use distdb_protocol::ops::failure::{ErrorCode, Failure};
 use distdb_protocol::ops::keys::{Moment, Read, Selection};
 use distdb_protocol::ops::omitted::Omitted;
-use distdb_protocol::ops::reply::Header;
+use distdb_protocol::ops::reply::{Header, Item};
 use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::scan::Page;
 use distdb_protocol::ops::span::Span;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
@@ -52,6 +53,23 @@ pub(crate) fn whole_pages<R: DeserializeOwned>(
             return Ok(first.flatten().map(|omitted| *omitted));
         }
     }
+}
+
+/// Reads only the binary keys of a range, page by page. Fails if some may be forbidden.
+pub(crate) fn binary_pages(
+    client: &mut CliNodeClient,
+    span: &Span,
+    at: Option<Moment>,
+    mut take: impl FnMut(Vec<Item>) -> Result<(), CliError>,
+) -> Result<(), CliError> {
+    let span = span.with_binary();
+    let mut scan = binary_keys::scan(span.clone(), at);
+    scan.read = Some(Read::Stale);
+    whole_pages(client, Request::Scan(scan), &span, |_, mut page: Page| {
+        page.items.retain(|item| item.key.is_binary());
+        take(page.items)
+    })?;
+    Ok(())
 }
 
 /// Whether a read of `span` as of `at` has left out binary keys.

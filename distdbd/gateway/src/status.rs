@@ -6,8 +6,7 @@ use std::fmt;
 
 use distdb_protocol::client::{Error, ErrorKind};
 use distdb_protocol::ops::etcd_auth::AuthRefusal;
-use distdb_protocol::ops::failure::{Applied, ErrorCode};
-use distdb_protocol::ops::reason::Reason;
+use distdb_protocol::ops::failure::{Applied, ErrorCode, Reason};
 use hyper::StatusCode;
 
 use crate::log_throttle::ThrottledWarning;

@@ -3,8 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use crate::ops::failure::{Applied, ErrorCode, Failure};
-use crate::ops::reason::Reason;
+use crate::ops::failure::{Applied, ErrorCode, Failure, Reason};
 
 /// The error of a failed request. [`Error::applied`] says whether a write took effect.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -5,16 +5,15 @@
 //! hashes and signs the tokens, so no gateway learns enough to log in at another gateway.
 
 mod change;
-mod refusal;
 
 pub use change::{AuthChange, AuthChanged, HASH_BYTES, NAME_BYTES_MAX, SALT_BYTES, SECRET_BYTES};
 pub use change::{Binary, EtcdAccess, EtcdPermission};
-pub use refusal::AuthRefusal;
 
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
 use crate::ops::codec::{JsonField, JsonFieldReader, JsonObjectWriter, request_struct};
+pub use crate::ops::failure::AuthRefusal;
 use crate::ops::failure::Failure;
 use crate::ops::keys::Read;
 

@@ -1,5 +1,12 @@
 //! Failures: a code from a closed list, and whether the request took effect.
 
+mod auth_refusal;
+mod reason;
+
+#[doc(hidden)]
+pub use auth_refusal::AuthRefusal;
+pub use reason::Reason;
+
 use std::fmt;
 use std::num::NonZeroU64;
 use std::time::Duration;
@@ -8,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::identity::NodeName;
 use crate::ops::open_enum::KnownOrUnknown;
-use crate::ops::reason::Reason;
+use crate::shell;
 use crate::sizes::MESSAGE_BYTES_MAX;
 use crate::time::Time;
 
@@ -316,6 +323,17 @@ impl Failure {
         self.retry_after_ms = Some(retry_after_ms);
         self
     }
+}
+
+/// Returns the hint with the command that grants `rights` for `prefix` to `who`.
+pub(super) fn grant_hint(who: &str, rights: impl fmt::Display, prefix: &str) -> String {
+    let who = shell::quoted(who);
+    let prefix = match prefix {
+        "" => String::new(),
+        _ if prefix.starts_with('-') => format!(" -- {}", shell::quoted(prefix)),
+        _ => format!(" {}", shell::quoted(prefix)),
+    };
+    format!("an administrator can grant it with distdbctl access allow {who} {rights}{prefix}")
 }
 
 #[cfg(test)]

@@ -4,15 +4,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::identity::LeaseId;
 use crate::ops::codec::field_via_serde;
-use crate::ops::request::Request;
-use crate::ops::version::VersionGatedFeature;
 
 /// The name under which `hello` reports that the cluster's version accepts `fences`.
 pub const FEATURE: &str = "fences";
-
-/// The cluster version that a write with `fences` needs.
-#[doc(hidden)]
-pub const VERSION_GATE: VersionGatedFeature = VersionGatedFeature { version: 7, name: FEATURE };
 
 /// What must still hold when a write of keys in raft mode is applied. Other requests ignore it.
 ///
@@ -51,25 +45,6 @@ impl Fences {
 }
 
 field_via_serde!(Fences);
-
-impl Request {
-    /// Returns whether the request may store or remove keys, so that [`Fences`] concern it.
-    pub fn writes_keys(&self) -> bool {
-        self.view().any(|access| access.writes())
-    }
-
-    /// Returns the request's own field `fence`, or `None` if the operation has no such field.
-    #[doc(hidden)]
-    #[expect(clippy::wildcard_enum_match_arm, reason = "the others have no such field")]
-    pub fn fence_mut(&mut self) -> Option<&mut Option<u64>> {
-        match self {
-            Self::Put(put) => Some(&mut put.conditions.fence),
-            Self::Delete(delete) => Some(&mut delete.conditions.fence),
-            Self::TransactFenced(fenced) => Some(&mut fenced.fence),
-            _ => None,
-        }
-    }
-}
 
 #[cfg(test)]
 mod tests {

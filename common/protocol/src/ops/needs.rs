@@ -6,14 +6,12 @@ use std::fmt::Display;
 use crate::access::{Right, Rules, User, Visible, ends_in_name};
 use crate::key::Key;
 use crate::ops::etcd_auth::AuthQuestion;
-use crate::ops::failure::{ErrorCode, Failure};
+use crate::ops::failure::{ErrorCode, Failure, Reason, grant_hint};
 use crate::ops::keys::Selection;
-use crate::ops::reason::Reason;
 use crate::ops::request::Request;
 pub use crate::ops::request::need::Need;
 use crate::ops::urls::URLS_RIGHT;
 use crate::ops::view::{Action, KeyAccess, Keys};
-use crate::shell;
 
 /// Stands for a prefix of the administrator's choice in a suggested rule.
 pub const ANY_PREFIX: &str = "PREFIX";
@@ -158,17 +156,6 @@ impl Limited<'_> {
         let what = format!("admin, which {action} requires");
         self.lacks(&what, Right::Admin, "").because(Reason::NeedsAdmin)
     }
-}
-
-/// Returns the hint with the command that grants `rights` for `prefix` to `who`.
-pub(super) fn grant_hint(who: &str, rights: impl Display, prefix: &str) -> String {
-    let who = shell::quoted(who);
-    let prefix = match prefix {
-        "" => String::new(),
-        _ if prefix.starts_with('-') => format!(" -- {}", shell::quoted(prefix)),
-        _ => format!(" {}", shell::quoted(prefix)),
-    };
-    format!("an administrator can grant it with distdbctl access allow {who} {rights}{prefix}")
 }
 
 impl Request {

@@ -3,9 +3,8 @@
 use serde::{Deserialize, Serialize};
 
 use crate::access::{ROLE, Right, ends_in_name};
-use crate::ops::failure::{ErrorCode, Failure};
+use crate::ops::failure::{ErrorCode, Failure, grant_hint};
 use crate::ops::keys::Selection;
-use crate::ops::needs::grant_hint;
 use crate::ops::span::Span;
 
 /// The kinds of key that an answer leaves out of the requested prefix or range.

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::key::{Base64Key, Key, check_prefix, text_prefix};
-use crate::modes::end_of;
+use crate::modes::{Mode, ModeTable, end_of};
 use crate::ops::codec::{JsonField, JsonFieldReader, JsonObjectWriter, key_failure};
 use crate::ops::failure::Failure;
 use crate::ops::keys::{Selection, one_of};
@@ -91,6 +91,19 @@ impl Span {
     /// Returns whether `key`, which may be binary, lies in the span.
     pub fn has(&self, key: &Key) -> bool {
         self.encloses(key.as_bytes()) && !(key.is_binary() && self.is_text_only())
+    }
+
+    /// Returns whether every key in the span, stored or not, is in raft mode.
+    #[doc(hidden)]
+    pub fn is_all_raft(&self, modes: &ModeTable) -> bool {
+        let (start, end) = match self.bounds() {
+            Ok(bounds) => bounds,
+            Err(key) => return modes.mode_of(key.as_str()) == Mode::Raft,
+        };
+        let first = Some(text_prefix(start).to_owned());
+        std::iter::successors(first, |key| modes.end_of_row(key))
+            .take_while(|key| end.is_none_or(|end| key.as_bytes() < end))
+            .all(|key| modes.mode_of(&key) == Mode::Raft)
     }
 
     /// Returns whether some key could lie in both spans.

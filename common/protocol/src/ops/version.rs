@@ -2,8 +2,13 @@
 //! that a supported cluster may lack.
 
 use crate::ops::failure::Failure;
+use crate::ops::fences;
 use crate::ops::request::Request;
 pub use crate::ops::request::feature::VersionGatedFeature;
+
+/// The cluster version that a write with `fences` needs.
+#[doc(hidden)]
+pub const FENCES: VersionGatedFeature = VersionGatedFeature { version: 7, name: fences::FEATURE };
 
 impl Request {
     /// Checks that a cluster at `version` supports the request.

@@ -98,6 +98,23 @@ pub enum LeaseUse<'a> {
 }
 
 impl Request {
+    /// Returns whether the request may store or remove keys, so that [`Fences`](super::fences::Fences) concern it.
+    pub fn writes_keys(&self) -> bool {
+        self.view().any(|access| access.writes())
+    }
+
+    /// Returns the request's own field `fence`, or `None` if the operation has no such field.
+    #[doc(hidden)]
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the others have no such field")]
+    pub fn fence_mut(&mut self) -> Option<&mut Option<u64>> {
+        match self {
+            Self::Put(put) => Some(&mut put.conditions.fence),
+            Self::Delete(delete) => Some(&mut delete.conditions.fence),
+            Self::TransactFenced(fenced) => Some(&mut fenced.fence),
+            _ => None,
+        }
+    }
+
     /// Returns a description of what the request accesses, changes and returns.
     #[doc(hidden)]
     #[inline(always)] // Most callers need one field, and inlining skips computing the others.

@@ -30,11 +30,11 @@ use distdb_protocol::identity::NodeId;
 use distdb_protocol::ops::Id;
 use distdb_protocol::ops::cluster::Transferred;
 use distdb_protocol::ops::etcd_auth::EtcdUser;
-use distdb_protocol::ops::failure::{Applied, ErrorCode, Failure};
-use distdb_protocol::ops::fences::{self, Fences};
-use distdb_protocol::ops::reason::Reason;
+use distdb_protocol::ops::failure::{Applied, ErrorCode, Failure, Reason};
+use distdb_protocol::ops::fences::Fences;
 use distdb_protocol::ops::reply::{Reply, Served, Unlocked};
 use distdb_protocol::ops::request::Call;
+use distdb_protocol::ops::version::FENCES;
 use distdb_protocol::time::Time;
 use distdb_store::kv::lock::GrantEvent;
 use distdb_store::kv::outcome::{Outcome, Refused};
@@ -123,7 +123,7 @@ impl ClientRequests {
         if !is_fenced {
             call.fences = Fences::default();
         }
-        let feature = call.request.feature().or(is_fenced.then_some(&fences::VERSION_GATE));
+        let feature = call.request.feature().or(is_fenced.then_some(&FENCES));
         let rules = depends_on_rules(&call).then(|| replica.rules_digest());
         let (action, freshness) =
             RequestDispatch::of(*call, etcd_user.as_ref(), &replica.state().rules);

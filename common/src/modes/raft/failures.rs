@@ -1,7 +1,6 @@
 //! The failures that several parts of raft mode return.
 
-use distdb_protocol::ops::failure::{Applied, ErrorCode, Failure};
-use distdb_protocol::ops::reason::Reason;
+use distdb_protocol::ops::failure::{Applied, ErrorCode, Failure, Reason};
 
 /// How long a client is advised to wait before it retries a temporarily refused request.
 pub(super) const RETRY_AFTER_MS: u64 = 100;

@@ -33,11 +33,11 @@ use distdb_protocol::identity::NodeId;
 use distdb_protocol::invitation::Invitations;
 use distdb_protocol::modes::{Mode, ModeTable};
 use distdb_protocol::ops::admin::ModeSet;
-use distdb_protocol::ops::fences;
 use distdb_protocol::ops::keys::Compact;
 use distdb_protocol::ops::locks::{NamedLease, Unlock};
 use distdb_protocol::ops::request::{OnceId, Request};
 use distdb_protocol::ops::served::RaftLoggedRequest;
+use distdb_protocol::ops::version::FENCES;
 use distdb_protocol::term::Stamp;
 use imbl::OrdMap;
 use xxhash_rust::xxh3::xxh3_64;
@@ -228,7 +228,7 @@ impl State {
     /// the upgrade still has the hash with the token.
     fn look_up_once(&self, id: &OnceId, proposal: &Proposal<'_>) -> (Known, u64) {
         let whole = xxh3_64(proposal.bytes);
-        let omits_token = fences::VERSION_GATE.is_in(self.agents.cluster_version());
+        let omits_token = FENCES.is_in(self.agents.cluster_version());
         let without_token = omits_token.then(|| proposal.command.encode_without_token()).flatten();
         let hash = without_token.map_or(whole, |bytes| xxh3_64(&bytes));
         match self.once.look_up(id, hash) {

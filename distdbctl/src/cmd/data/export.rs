@@ -20,7 +20,6 @@ use distdb_protocol::ops::span::Span;
 use crate::cmd::prefix_checks;
 use crate::cmd::prefix_update::modes;
 use crate::cmd::ranges::{KeyScope, RangeFlags};
-use crate::connect::binary_keys;
 use crate::connect::client::CliNodeClient;
 use crate::connect::omissions;
 use crate::error::exit::CliExitCode;
@@ -134,14 +133,14 @@ fn read_all(
         return Ok(why_inconsistent);
     }
     let mut has_begun = false;
-    let outcome = binary_keys::pages(client, &span, Some(at), |items| {
+    let outcome = omissions::binary_pages(client, &span, Some(at), |items| {
         has_begun = true;
         take(items)
     });
     match outcome {
         // The revision of the `list` has been compacted in the meantime.
         Err(CliError { floor: Some(_), .. }) if !has_begun => {
-            binary_keys::pages(client, &span, None, take)?;
+            omissions::binary_pages(client, &span, None, take)?;
             Ok(why_inconsistent.or(Some("history was compacted, so its binary keys are newer")))
         }
         outcome => outcome.map(|()| why_inconsistent),

@@ -6,9 +6,8 @@ use std::time::Duration;
 
 use distdb_protocol::client::Error;
 use distdb_protocol::ops::etcd_auth::{AuthFacts, AuthQuery, AuthQuestion};
-use distdb_protocol::ops::failure::ErrorCode;
+use distdb_protocol::ops::failure::{ErrorCode, Reason};
 use distdb_protocol::ops::keys::Read;
-use distdb_protocol::ops::reason::Reason;
 use distdb_protocol::ops::request::Request;
 
 use crate::node::{CallContext, NodeHandle, TIMEOUT};

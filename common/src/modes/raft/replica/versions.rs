@@ -3,9 +3,8 @@
 use bytes::Bytes;
 use distdb_protocol::identity::NodeId;
 use distdb_protocol::ops::failure::Failure;
-use distdb_protocol::ops::fences;
 use distdb_protocol::ops::request::Request;
-use distdb_protocol::ops::version::VersionGatedFeature;
+use distdb_protocol::ops::version::{FENCES, VersionGatedFeature};
 use distdb_store::kv::command::Proposal;
 
 use super::Replica;
@@ -44,7 +43,7 @@ impl Replica {
         let proposal = (version < PROTOCOL).then(|| Proposal::read(command)).flatten();
         let Some(proposal) = proposal else { return Ok(()) };
         if !proposal.fences.is_empty() {
-            fences::VERSION_GATE.check(version)?;
+            FENCES.check(version)?;
         }
         proposal.command.request().map_or(Ok(()), |request| request.check_version(version))
     }

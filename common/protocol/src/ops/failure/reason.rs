@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::ops::etcd_auth::AuthRefusal;
+use crate::ops::failure::AuthRefusal;
 
 /// The cause of a failure, if its error code has several.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -2,8 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::ops::failure::{ErrorCode, Failure};
-use crate::ops::reason::Reason;
+use crate::ops::failure::{ErrorCode, Failure, Reason};
 
 /// The start of the message of every failure that an [`AuthRefusal`] causes.
 const PREFIX: &str = "etcd auth: ";
