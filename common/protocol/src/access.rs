@@ -15,7 +15,6 @@ use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
 use crate::identity::{NAME_BYTES_MAX, NodeName};
-use crate::ops::span::Span;
 use crate::sizes::{CONTENTS_BYTES_MAX, KEY_BYTES_MAX};
 
 /// The cluster version from which the rules always apply, a new rule can name a folder, and a
@@ -379,17 +378,15 @@ impl Visible {
             || self.0.iter().any(|all| all.iter().any(|(_, prefix)| key < prefix.as_str()))
     }
 
-    /// Returns the parts of the range `span` that the user may read, in order and without overlap.
-    /// Some may be empty. The key that names a folder is left out.
+    /// Returns the prefixes that the user may read, in order and without overlap; `None` if all keys
+    /// are visible. The key that names a folder is left out.
     #[doc(hidden)]
-    pub fn parts_of(&self, span: &Span) -> Vec<Span> {
-        let (Some(all), Ok((start, end))) = (&self.0, span.bounds()) else {
-            return vec![span.clone()];
-        };
-        let mut prefixes = Vec::from_iter(all.iter().map(|(_, prefix)| prefix.as_bytes()));
+    pub fn prefixes(&self) -> Option<Vec<&[u8]>> {
+        let mut prefixes =
+            Vec::from_iter(self.0.as_ref()?.iter().map(|(_, prefix)| prefix.as_bytes()));
         prefixes.sort_unstable();
         prefixes.dedup_by(|longer, kept| longer.starts_with(kept));
-        prefixes.into_iter().map(|prefix| Span::bytes(prefix, Some(start), end)).collect()
+        Some(prefixes)
     }
 
     /// Returns whether the user may read `key`.

@@ -163,7 +163,8 @@ impl RangeRequest {
             (None, _) | (_, Selection::Key(_)) => Some(Visible::default()),
         };
         let whole = self.span.with_binary();
-        let parts = visible.as_ref().map(|visible| visible.parts_of(&whole)).unwrap_or_default();
+        let parts =
+            visible.as_ref().map(|visible| readable_parts(visible, &whole)).unwrap_or_default();
         let count = |at: &Option<Moment>| -> u64 {
             let revision = at.map(|at| state.revision_of(at)).or(served).unwrap_or(state.revision);
             parts
@@ -221,6 +222,14 @@ impl Node {
             true
         });
     }
+}
+
+/// Returns the parts of the range `span` that are `visible`. Some may be empty.
+fn readable_parts(visible: &Visible, span: &Span) -> Vec<Span> {
+    let (Some(prefixes), Ok((start, end))) = (visible.prefixes(), span.bounds()) else {
+        return vec![span.clone()];
+    };
+    prefixes.into_iter().map(|prefix| Span::bytes(prefix, Some(start), end)).collect()
 }
 
 #[cfg(test)]
