@@ -118,7 +118,7 @@ SCRIPT
 
 @test "a loop that calls keys() in its body takes steps in proportion to its length" {
     # 20,000 iterations fit into the limit of 5 million steps only if each takes at most 250.
-    seq -f 'host%05.0f: up' 20000 >fleet.yaml
+    seq -f 'host%05.0f-: up' 20000 >fleet.yaml
     ctl apply fleet.yaml fleet/ >/dev/null
     cat >jinja <<'TEMPLATE'
 {% for name in keys("fleet/") %}
