@@ -4,6 +4,7 @@
 
 load ../bats/common
 
+mode=raft
 released=$DISTDB_RELEASED_BIN
 
 setup_node() {
@@ -31,7 +32,7 @@ nothing_late_is_written() {
     local job write
     for job in old new item; do
         for write in 'put k late' 'put k late --once id' 'incr n' 'delete --prefix app/' \
-            'delete --start a --end z' 'queue push jobs late'; do
+            'delete --start a --end b' 'queue push jobs late'; do
             # shellcheck disable=SC2086
             expect 6 late $job distdbctl $write
         done
