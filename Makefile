@@ -365,7 +365,7 @@ bench-shell: $(if $(DISTDB_BIN),,build) ## measure commands, templates, queues a
 	$(if $(findstring puts,$(or $(ONLY),puts)),cargo build --release --locked $(PROGRAMS) --example put_load)
 	@PUT_LOAD=$(RELEASE)/examples/put_load DISTDB_BIN="$(or $(DISTDB_BIN),$(RELEASE))" tests/bench/shell.sh $(ONLY)
 
-bench-python: $(if $(DISTDB_BIN),,build) ## measure the Python package, compared with aetcd on the etcd in PATH; 2 minutes; ONLY=get,lock
+bench-python: $(if $(DISTDB_BIN),,build) ## measure the Python package, compared with the etcd and the Valkey in PATH; 2 minutes; ONLY=get,queue
 	@DISTDB_BIN="$(or $(DISTDB_BIN),$(RELEASE))" tests/bench/python.sh $(ONLY)
 
 bench-queue: $(if $(DISTDB_BIN),,build) ## measure a queue with 1, 5 and 50 workers; 1 minute

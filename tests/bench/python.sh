@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Measures the Python package on three nodes of this machine, beside aetcd on three members of the
-# etcd in PATH, and prints a table. python.py describes the workloads.
-#   tests/bench/python.sh [WORKLOAD,...]    default: get,put,lock,watch
+# Measures the Python package on three nodes of this machine, and prints a table for each peer: the
+# Valkey in PATH for the queue, and the etcd in PATH for the other workloads of python.py.
+#   tests/bench/python.sh [WORKLOAD,...]    default: get,put,lock,watch,queue
 # DISTDB_BIN is where the binaries are. TIMES is the number of runs of each row, and RUN_SECONDS
 # their length.
 set -euo pipefail
@@ -22,12 +22,37 @@ etcd_leader() {
     etcdctl endpoint status --cluster | awk -F ', ' '$5 == "true" { sub(/.*\//, "", $1); print $1 }'
 }
 
-has_etcd || { echo 'bench/python.sh: etcd and etcdctl must be in PATH' >&2 && exit 69; }
-PYTHONPATH=$("$package/make.sh" unpack release)
+# compare PEER ADDRESS WORKLOAD...
+compare() {
+    # gRPC would send even a local request to a proxy of the environment.
+    PYTHONPATH=$unpacked no_grpc_proxy=$subnet.1,$subnet.2,$subnet.3 \
+        "$programs/python" -B "$root/tests/bench/python.py" "${TIMES:-5}" "${RUN_SECONDS:-1}" "$@"
+}
+
+lacks() {
+    echo "bench/python.sh: $1 must be in PATH; ONLY=$2 measures the rest" >&2
+    exit 69
+}
+
+IFS=, read -ra workloads <<<"${1:-get,put,lock,watch,queue}"
+beside_etcd=()
+wants_queue=no
+for workload in "${workloads[@]}"; do
+    if [ "$workload" = queue ]; then wants_queue=yes; else beside_etcd+=("$workload"); fi
+done
+[ ${#beside_etcd[@]} = 0 ] || has_etcd || lacks 'etcd and etcdctl' queue
+[ $wants_queue = no ] || has_valkey || lacks 'valkey-server and valkey-cli' get,put,lock,watch
+unpacked=$("$package/make.sh" unpack release)
 programs=$("$package/make.sh" tools bench)
-start_distdb
-start_etcd
-echo "$(distdbctl --version), $(etcd --version | sed -n '1s/ Version://p'), $("$programs/python" --version)"
-# gRPC would send even a local request to a proxy of the environment.
-PYTHONPATH=$PYTHONPATH no_grpc_proxy=$subnet.1,$subnet.2,$subnet.3 "$programs/python" -B "$root/tests/bench/python.py" \
-    "$(etcd_leader)" "${1:-get,put,lock,watch}" "${TIMES:-5}" "${RUN_SECONDS:-1}"
+echo "$(versions), $("$programs/python" --version)"
+if [ ${#beside_etcd[@]} -gt 0 ]; then
+    start_distdb
+    start_etcd
+    compare etcd "$(etcd_leader)" "${beside_etcd[@]}"
+    begin_scene
+fi
+if [ $wants_queue = yes ]; then
+    start_distdb
+    start_valkey
+    compare Valkey "$scene/valkey1/socket" queue
+fi
