@@ -2,6 +2,7 @@
 //!
 //! [`push`] adds an item. [`Take`] waits for one and claims it, and the resulting [`Job`] stores
 //! the outcome of the work. An item's tries are counted before the work, so that a crash counts.
+//! [`WorkLoop`] takes one item after the other.
 //!
 //! A busy worker writes three log entries for an item: its ticket, the claim and the removal. A
 //! worker that was idle writes three more: it gets a lease, ends it, and rejoins the idle workers.
@@ -11,13 +12,17 @@ mod followed_queue;
 mod free_items;
 mod idle_worker;
 mod job;
+mod kept_places;
 mod position;
 mod take;
 #[cfg(test)]
 mod tests;
+mod work_loop;
 
 pub use job::{DELAY_MIN, DELAYED, Job, JobOptions, Retry};
+pub use kept_places::{KeptPlaces, LEAVE_MAX, Place};
 pub use take::{Notice, Take, TakeDriver};
+pub use work_loop::{WorkDriver, WorkLoop};
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 

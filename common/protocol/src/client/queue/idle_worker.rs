@@ -11,6 +11,7 @@ use serde::de::IgnoredAny;
 use crate::client::driver::call;
 use crate::client::queue::assignment::QueueItemsAndWaiters;
 use crate::client::queue::followed_queue::FollowedQueue;
+use crate::client::queue::kept_places::Place;
 use crate::client::queue::position::{IdleWorkerAction, IdleWorkerPosition};
 use crate::client::queue::{QueueKeys, TakeDriver};
 use crate::client::watch::{Event, PROGRESS, Watches};
@@ -40,6 +41,8 @@ pub(super) struct IdleQueueWorker {
     /// This worker's place in the waiting list of idle workers. It is `Some` from the start of the
     /// first attempt to join the list until the worker has left it.
     position: Option<IdleWorkerPosition>,
+    /// When this worker last began to write its key into the waiting list.
+    joined_at: Time,
     watch: Option<Watches>,
     /// Whether a node has confirmed `watch`.
     has_watch_begun: bool,
@@ -60,6 +63,7 @@ impl IdleQueueWorker {
             key,
             policy,
             position: None,
+            joined_at: Time::default(),
             watch: None,
             has_watch_begun: false,
             ahead: None,
@@ -93,10 +97,10 @@ impl IdleQueueWorker {
         // Start waiting even if the storage quota refuses the `put` below. This worker is then
         // missing from the stored waiting list, and behaves as if it were last in it.
         self.position.get_or_insert(IdleWorkerPosition::new(self.key.clone(), Duration::ZERO));
-        let began = driver.now();
+        self.joined_at = driver.now();
         match call::<IgnoredAny>(driver.requests(), Request::put(self.key.clone(), worker)).await {
             Ok(_) if is_new => {
-                let commit = driver.now().since(began);
+                let commit = driver.now().since(self.joined_at);
                 self.position = Some(IdleWorkerPosition::new(self.key.clone(), commit));
                 Ok(true)
             }
@@ -118,6 +122,19 @@ impl IdleQueueWorker {
     pub(super) fn on_removed(&mut self, driver: &mut impl TakeDriver) {
         self.position = None;
         self.stop_watching(driver);
+    }
+
+    pub(super) fn detach_place(&mut self, driver: &mut impl TakeDriver) -> Option<Place> {
+        self.stop_watching(driver);
+        let position = self.position.take()?;
+        Some(Place { key: self.key.clone(), position, joined_at: self.joined_at })
+    }
+
+    pub(super) fn resume_place(&mut self, place: Place) {
+        assert!(self.position.is_none(), "a worker has one place");
+        self.key = place.key;
+        self.position = Some(place.position);
+        self.joined_at = place.joined_at;
     }
 
     /// Makes the next wait watch the worker `ahead` until a deadline, or else the whole queue,

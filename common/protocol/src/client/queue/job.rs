@@ -138,6 +138,24 @@ impl Job {
         self.if_still_ours(driver, uncounted_return(&self.queue, &self.id)).await
     }
 
+    /// Like [`Self::release`], but delays the item as a failure would, so that an item whose work
+    /// is always cancelled does not block the queue. The delay doubles each time the item is taken.
+    pub async fn postpone(&self, driver: &mut impl Driver) -> Result<(), Error> {
+        let Some(first) = self.options.retry_after else { return self.release(driver).await };
+        // Each claim adds 1 to `tries/ID`, and each uncounted return subtracts 1. So the key's
+        // version is the sum of both numbers, and its value is their difference.
+        let read = Request::get(self.key("tries/"), None);
+        let tries: Get = driver.conclude(read, self.options.ttl).await?;
+        let version = tries.item.and_then(|tries| i64::try_from(tries.version).ok());
+        let claims = self.attempt.midpoint(version.unwrap_or(self.attempt));
+        let marker = self.delay_marker(driver, delay(first, claims)).await?;
+        match self.if_still_ours(driver, vec![uncount(&self.queue, &self.id), marker]).await {
+            // The delay may have ended already.
+            Err(error) if error.is_lease_over() => self.release(driver).await,
+            outcome => outcome,
+        }
+    }
+
     /// Stores that this try has failed. The caller must end the worker's lease afterwards.
     pub async fn fail(&self, driver: &mut impl Driver) -> Result<(), Error> {
         match self.retry() {
@@ -162,13 +180,21 @@ impl Job {
         self.if_still_ours(driver, then).await
     }
 
-    /// Keeps the item marked as taken, under a new lease that expires after `delay`. This needs no
-    /// synchronized clocks.
-    async fn put_off(&self, driver: &mut impl Driver, delay: Duration) -> Result<(), Error> {
+    /// Returns the write that keeps the item marked as taken, under a new lease that expires after
+    /// `delay`. This needs no synchronized clocks.
+    async fn delay_marker(
+        &self,
+        driver: &mut impl Driver,
+        delay: Duration,
+    ) -> Result<Request, Error> {
         let grant = Request::LeaseGrant(LeaseGrant::new(millis(delay)));
         let lease = Some(driver.conclude::<Lease>(grant, self.options.ttl).await?.lease);
         let delayed = Value::try_from(Vec::from(DELAYED)).expect("a short text");
-        let put = Request::Put(Put { lease, ..Put::new(self.key("taken/"), delayed) });
+        Ok(Request::Put(Put { lease, ..Put::new(self.key("taken/"), delayed) }))
+    }
+
+    async fn put_off(&self, driver: &mut impl Driver, delay: Duration) -> Result<(), Error> {
+        let put = self.delay_marker(driver, delay).await?;
         match self.if_still_ours(driver, vec![put]).await {
             // Nothing is left to delay. Either the lease granted above has already expired, so the
             // retry is due, or another worker has taken the item.
@@ -200,8 +226,11 @@ impl Job {
 }
 
 fn uncounted_return(queue: &QueueKeys, id: &str) -> Vec<Request> {
-    let uncount = Incr { delta: -1, ..Incr::new(queue.key("tries/", id)) };
-    vec![Request::Incr(uncount), delete(queue.key("taken/", id))]
+    vec![uncount(queue, id), delete(queue.key("taken/", id))]
+}
+
+fn uncount(queue: &QueueKeys, id: &str) -> Request {
+    Request::Incr(Incr { delta: -1, ..Incr::new(queue.key("tries/", id)) })
 }
 
 /// Returns the delay after the try number `attempt`. It starts at `first`, and doubles with each

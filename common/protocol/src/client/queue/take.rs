@@ -9,6 +9,7 @@ use crate::client::queue::QueueKeys;
 use crate::client::queue::assignment::QueueItemsAndWaiters;
 use crate::client::queue::idle_worker::IdleQueueWorker;
 use crate::client::queue::job::{ItemClaim, Job, JobOptions};
+use crate::client::queue::kept_places::Place;
 use crate::client::queue::position::IdleWorkerAction;
 use crate::client::watch::{Event, Watches};
 use crate::client::{Error, Policy};
@@ -155,6 +156,17 @@ impl Take {
     /// helps after repeated failures, in case they came from a few bad items.
     pub fn prefer_least_tried(&mut self) {
         self.prefers_least_tried = true;
+    }
+
+    /// Stops waiting, and returns the worker's place in the line of idle workers, if it has one.
+    /// The place stays in the line, and [`Self::withdrawal`] no longer removes it.
+    pub fn detach_place(&mut self, driver: &mut impl TakeDriver) -> Option<Place> {
+        self.idle.detach_place(driver)
+    }
+
+    /// Makes a new worker continue in `place`, which an earlier worker of its queue has detached.
+    pub fn resume_place(&mut self, place: Place) {
+        self.idle.resume_place(place);
     }
 
     /// Returns the requests to send, in this order and before its lease is revoked, when the worker

@@ -1,9 +1,9 @@
 //! The connections, the lease and the signals of `queue take`.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use distdb_client::raw::Clock;
-use distdb_protocol::client::queue::{Notice, TakeDriver};
+use distdb_protocol::client::queue::{Notice, TakeDriver, WorkDriver};
 use distdb_protocol::client::watch::{Event, Watches};
 use distdb_protocol::client::{Error, Machine};
 use distdb_protocol::identity::{ClusterId, LeaseId};
@@ -107,5 +107,19 @@ impl TakeDriver for CliTakeDriver<'_> {
             Notice::Moved(id) => self.output.note(&job::moved_note(id, self.args)),
         }
         Ok(())
+    }
+}
+
+impl WorkDriver for CliTakeDriver<'_> {
+    async fn pause(&mut self, duration: Duration) {
+        let until = Instant::now() + duration;
+        while !self.is_interrupted() && Instant::now() < until {
+            waiting::until_readable_by([self.signals.as_fd()], Some(until));
+        }
+    }
+
+    fn report_slowdown(&mut self, failures: u32, pause: Duration) {
+        let pause = humantime::format_duration(pause);
+        self.output.note(&format!("{failures} failures in a row; pausing for {pause}"));
     }
 }
