@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use distdb_client::protocol::locks::{Leader, NamedLease};
 use distdb_client::tokio::Client as Async;
-use distdb_client::{Client, Config, Error, ErrorCode, LeaseId, Lock, Once, Take, op};
+use distdb_client::{Client, Config, Error, ErrorCode, LeaseId, Lock, Once, QueueItem, Take, op};
 use distdb_protocol::modes::Mode;
 use tests::cluster::client::key;
 use tests::cluster::daemon::program;
@@ -102,7 +102,65 @@ async fn failing_and_dropping_use_a_try_and_releasing_does_not() -> Result<(), E
     failed.fail()?;
     assert!(script(&cluster, "queue list q.failed").1.contains("delayed"));
     assert!(queue.take(Take::new().wait(Duration::from_millis(50))).await?.is_none());
-    assert_eq!(keys(&client, "queue/q/"), ["queue/q/last"]);
+    drop(queue);
+    let is_left = move || keys(&client, "queue/q/") == ["queue/q/last"];
+    let leaving = tokio::task::spawn_blocking(|| eventually("the place is given up", is_left));
+    leaving.await.expect("it does not panic");
+    Ok(())
+}
+
+#[test]
+fn limited_waits_keep_one_place_in_line_until_the_client_is_dropped() -> Result<(), Error> {
+    let (cluster, observer) = single();
+    let client = Client::new(config(&cluster));
+    let wait = || client.queue("q")?.take(Take::new().wait(Duration::from_millis(10)));
+    assert!(wait()?.is_none());
+    let before = observer.put("mark", "")?;
+    for _ in 0..3 {
+        assert!(wait()?.is_none());
+    }
+    assert_eq!(observer.put("mark", "")?, before + 1);
+    assert!(has_idle_worker(&observer));
+    drop(client);
+    assert!(!has_idle_worker(&observer));
+    Ok(())
+}
+
+#[test]
+fn a_worker_goes_on_after_a_failure_and_is_stopped_while_idle() -> Result<(), Error> {
+    let (_cluster, client) = single();
+    let queue = client.queue("q")?;
+    queue.push("bad")?;
+    queue.push("good")?;
+    let handler = |item: &QueueItem| if item.value() == b"good" { Ok(()) } else { Err(()) };
+    thread::scope(|scope| {
+        let worker = scope.spawn(|| queue.work(Take::new().ttl(LONG).retry_after(DAY), handler));
+        eventually("the worker is idle", || has_idle_worker(&client));
+        queue.stop();
+        worker.join().expect("it does not panic")
+    })?;
+    assert_eq!(keys(&client, "queue/q/items/"), ["queue/q/items/000000000001"]);
+    assert!(!has_idle_worker(&client));
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_stopped_worker_finishes_its_item_and_takes_no_other() -> Result<(), Error> {
+    let (cluster, client) = single();
+    let queue = Async::new(config(&cluster)).queue("q")?;
+    queue.push("first").await?;
+    queue.push("second").await?;
+    let worker = tokio::spawn(async move {
+        let stopper = queue.clone();
+        let handler = async move |item: &distdb_client::tokio::QueueItem| {
+            stopper.stop();
+            item.client().put("done", item.value()).await.map(drop)
+        };
+        queue.work(Take::new().ttl(LONG), handler).await
+    });
+    worker.await.expect("it does not panic")?;
+    assert_eq!(client.get("done")?.expect("the handler has run").value, b"first");
+    assert_eq!(keys(&client, "queue/q/items/"), ["queue/q/items/000000000002"]);
     Ok(())
 }
 
@@ -116,7 +174,7 @@ fn bad_arguments_are_refused() -> Result<(), Error> {
         code(client.once("n", Duration::ZERO)),
         code(queue.push_once("", "mail")),
         code(queue.take(Take::new().tries(0))),
-        code(queue.take(Take::new().retry_after(Duration::ZERO))),
+        code(queue.take(Take::new().retry_after(Duration::from_millis(1)))),
         code(queue.take(Take::new().retry_after(Duration::MAX).wait(NO_WAIT))),
         code(queue.take(Take::new().ttl(Duration::ZERO).wait(NO_WAIT))),
     ];

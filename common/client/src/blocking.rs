@@ -51,6 +51,7 @@ pub struct Client {
     config: Config,
     session: SharedSession,
     fences: WriteFences,
+    queue_places: queue::QueuePlaces,
 }
 
 impl Client {
@@ -71,6 +72,7 @@ impl Client {
             link,
             session: SharedSession::new(&config),
             fences: WriteFences::inherited(),
+            queue_places: queue::QueuePlaces::default(),
             config,
         }
     }
@@ -82,7 +84,12 @@ impl Client {
         // remembering the latest writes of each client id. With a shared id, one clone's writes
         // could push the other's out, whose retries would then be refused.
         let client = Self::new(self.config.clone().timeout(timeout));
-        Self { session: self.session.clone(), fences: self.fences.clone(), ..client }
+        Self {
+            session: self.session.clone(),
+            fences: self.fences.clone(),
+            queue_places: self.queue_places.clone(),
+            ..client
+        }
     }
 
     methods!(;);
@@ -158,6 +165,7 @@ impl Client {
             config: self.config.clone(),
             session: self.session.clone(),
             fences: self.fences.around(fences),
+            queue_places: self.queue_places.clone(),
         }
     }
 

@@ -48,20 +48,21 @@
 //!
 //! [`Client::once`] and [`Client::queue`] share their keys with the commands `distdbctl once` and
 //! `distdbctl queue`. Work counts as done only when its guard is completed, so it runs at least
-//! once.
+//! once. [`Queue::work`] is the loop of `distdbctl queue take --loop`.
 //!
 //! ```no_run
 //! # use std::time::Duration;
 //! # use distdb_client::{Client, Error, Take};
-//! # fn example(client: &Client, send: fn(&[u8]) -> bool) -> Result<(), Error> {
+//! # fn example(client: &Client, send: fn(&[u8]) -> std::io::Result<()>) -> Result<(), Error> {
 //! let mails = client.queue("mails")?;
 //! if let Some(run) = client.once("report", Duration::from_secs(24 * 3_600))? {
 //!     mails.push("the daily report")?;
 //!     run.complete()?;
 //! }
-//! while let Some(item) = mails.take(Take::new().retry_after(Duration::from_secs(10)))? {
-//!     if send(item.value()) { item.complete()? } else { item.fail()? }
+//! if let Some(item) = mails.take(Take::new().wait(Duration::ZERO))? {
+//!     if send(item.value()).is_ok() { item.complete()? } else { item.fail()? }
 //! }
+//! mails.work(Take::new(), |item| send(item.value()))?; // until `mails.stop()`
 //! # Ok(())
 //! # }
 //! ```

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use distdb_protocol::client::queue::{self, JobOptions, QueueKeys};
+use distdb_protocol::client::queue::{self, JobOptions, QueueKeys, WorkLoop};
 use distdb_protocol::client::{Error, Policy};
 use distdb_protocol::ops::failure::ErrorCode;
 use distdb_protocol::ops::locks::check_ttl;
@@ -13,7 +13,10 @@ use crate::key_value::invalid;
 use crate::lease::TTL_DEFAULT;
 use crate::raw::{host_and_pid, random};
 
-/// The options for taking an item with [`Queue::take`](crate::Queue::take).
+/// With the default of five tries, an item then outlasts an outage of 15 seconds.
+const RETRY_AFTER_DEFAULT: Duration = Duration::from_secs(1);
+
+/// The options of [`Queue::take`](crate::Queue::take) and [`Queue::work`](crate::Queue::work).
 #[derive(Debug, Clone, Copy)]
 #[must_use]
 pub struct Take {
@@ -24,7 +27,8 @@ pub struct Take {
 impl Take {
     /// Returns the defaults, with no limit on the wait for an item.
     pub fn new() -> Self {
-        Self { options: JobOptions { ttl: TTL_DEFAULT, tries: 5, retry_after: None }, wait: None }
+        let retry_after = Some(RETRY_AFTER_DEFAULT);
+        Self { options: JobOptions { ttl: TTL_DEFAULT, tries: 5, retry_after }, wait: None }
     }
 
     /// Sets how long the item stays taken after its worker has died. The default is 10 seconds.
@@ -40,15 +44,21 @@ impl Take {
     }
 
     /// Delays an item by `delay`, at least 100 ms, after its first failure. The delay doubles with
-    /// each further try, up to an hour. By default, a failed item is free again at once.
+    /// each further try, up to an hour. The default is 1 second.
+    ///
+    /// With zero, a failed item is free again at once, and so stays ahead of the later items.
     pub fn retry_after(mut self, delay: Duration) -> Self {
-        self.options.retry_after = Some(delay);
+        self.options.retry_after = if delay.is_zero() { None } else { Some(delay) };
         self
     }
 
     /// Limits the wait for an item to `wait`, which may be zero.
     pub fn wait(self, wait: Duration) -> Self {
         Self { wait: Some(wait), ..self }
+    }
+
+    pub(crate) fn work_loop(&self) -> WorkLoop {
+        WorkLoop::new(self.options, self.wait, None)
     }
 
     pub(crate) fn worker(&self, keys: &QueueKeys, policy: Policy) -> Result<queue::Take, Error> {
@@ -181,6 +191,13 @@ macro_rules! queue_methods {
             /// Frees the item without counting this try, as when the program is told to stop.
             pub $($async)? fn release(mut self) -> Result<(), Error> {
                 let stored = $run(self.job.release(&mut self.driver))$($await)*;
+                self.end(stored)$($await)*
+            }
+
+            /// Like [`Self::release`], but with the delay of [`Take::retry_after`], which doubles
+            /// each time. Use it if the work was cancelled, and the item may be the cause.
+            pub $($async)? fn postpone(mut self) -> Result<(), Error> {
+                let stored = $run(self.job.postpone(&mut self.driver))$($await)*;
                 self.end(stored)$($await)*
             }
 

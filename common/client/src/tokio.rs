@@ -30,6 +30,8 @@ pub use lease::{Lease, LockGuard};
 #[doc(hidden)]
 pub use link::{Link, NodeLineReader};
 pub use once::OnceGuard;
+#[doc(hidden)]
+pub use queue::WorkSteps;
 pub use queue::{Queue, QueueItem};
 pub use register::Registration;
 pub use streams::{Observer, Watcher};
@@ -72,6 +74,7 @@ pub struct Client {
     fences: WriteFences,
     /// The enclosing `with` blocks of a Python program, the outermost first.
     blocks: Vec<Arc<BlockFence>>,
+    queue_places: queue::QueuePlaces,
 }
 
 impl Client {
@@ -90,7 +93,14 @@ impl Client {
         let policy = config.policy();
         let session = SharedSession::new(&config);
         let pool = Arc::new(ConnectionPool::new(config));
-        Self { pool, policy, session, fences: WriteFences::inherited(), blocks: Vec::new() }
+        Self {
+            pool,
+            policy,
+            session,
+            fences: WriteFences::inherited(),
+            blocks: Vec::new(),
+            queue_places: queue::QueuePlaces::default(),
+        }
     }
 
     /// Returns a clone of this client whose requests time out after `timeout`.

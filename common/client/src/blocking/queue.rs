@@ -1,12 +1,18 @@
 //! Queues for the blocking client.
 
-use std::sync::Mutex;
+mod place;
+mod stop;
+mod work;
+
+pub(super) use place::QueuePlaces;
+
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use distdb_protocol::client::Error;
 use distdb_protocol::client::driver::{Driver, run_blocking};
 use distdb_protocol::client::queue::{self, Job, QueueKeys, TakeDriver};
 use distdb_protocol::client::watch::{Event, Watches};
+use distdb_protocol::client::{Error, Machine};
 use distdb_protocol::identity::LeaseId;
 use distdb_protocol::ops::fences::Fences;
 use distdb_protocol::ops::request::OnceId;
@@ -15,7 +21,8 @@ use distdb_protocol::value::Value;
 use serde::de::IgnoredAny;
 
 use crate::blocking::driver::BlockingDriver;
-use crate::blocking::{Client, Lease, UnixSocketNodeLink, lease, next_event};
+use crate::blocking::queue::stop::StopFlag;
+use crate::blocking::{Client, Lease, UnixSocketNodeLink, lease, wait_for};
 use crate::key_value::to_value;
 use crate::queue::{Take, queue_methods, to_once_id};
 use crate::raw::Clock;
@@ -29,7 +36,8 @@ impl Client {
     /// Fails unless `name` has 1 to 256 bytes, and no slash or control character.
     pub fn queue(&self, name: &str) -> Result<Queue, Error> {
         let driver = Mutex::new(BlockingDriver::of(self));
-        Ok(Queue { keys: QueueKeys::named(name)?, driver, client: self.fenced(Fences::default()) })
+        let client = self.fenced(Fences::default());
+        Ok(Queue { keys: QueueKeys::named(name)?, driver, client, stop: Arc::default() })
     }
 }
 
@@ -42,6 +50,7 @@ pub struct Queue {
     driver: Mutex<BlockingDriver>,
     /// The origin of the items' clients. It never connects.
     client: Client,
+    stop: Arc<StopFlag>,
 }
 
 impl Queue {
@@ -49,20 +58,35 @@ impl Queue {
     ///
     /// Returns `None` if no item has become free within [`Take::wait`]. If the cluster can't be
     /// reached at that time, this fails instead.
+    ///
+    /// A call that gets no item keeps its place in the line of idle workers for the client's next
+    /// call, so a loop of limited waits writes nothing. Dropping the client gives the place up.
     pub fn take(&self, options: Take) -> Result<Option<QueueItem>, Error> {
+        let mut taking = self.begin_taking(options, Arc::default())?;
+        let job = run_blocking(taking.take.next(&mut taking.worker, options.wait));
+        if let Some(place) = taking.take.detach_place(&mut taking.worker) {
+            self.client.queue_places.keep(place, taking.worker.driver.link.another());
+        }
+        Ok(job?.map(|job| self.item(job, &mut taking.worker)))
+    }
+
+    fn begin_taking(&self, options: Take, stop: Arc<StopFlag>) -> Result<Taking, Error> {
         let driver = lock(&self.driver).another();
         let mut take = options.worker(&self.keys, driver.link.policy())?;
-        let mut worker = Worker { watch_link: driver.link.another(), driver, lease: None };
-        let job = run_blocking(take.next(&mut worker, options.wait));
-        let Worker { mut driver, lease, .. } = worker;
-        for request in take.withdrawal() {
-            // If this fails, other workers overtake this one after a second or two.
-            let _ = run_blocking(driver.conclude::<IgnoredAny>(request, Duration::ZERO));
+        if let Some(place) = self.client.queue_places.resume(&self.keys, options.wait) {
+            take.resume_place(place);
         }
-        let Some(job) = job? else { return Ok(None) };
-        let lease = lease.expect("an item has a lease");
+        let worker = Worker { watch_link: driver.link.another(), driver, lease: None, stop };
+        Ok(Taking { take, worker })
+    }
+
+    /// Returns the guard of `job`, which gets the lease and the open connection of `worker`.
+    fn item(&self, job: Job, worker: &mut Worker) -> QueueItem {
+        let lease = worker.lease.take().expect("an item has a lease");
+        let unconnected = worker.driver.another();
+        let driver = std::mem::replace(&mut worker.driver, unconnected);
         let client = self.client.fenced(Fences::of_lease(lease.id()));
-        Ok(Some(QueueItem { job, lease, driver, client }))
+        QueueItem { job, lease, driver, client }
     }
 
     fn add(&self, value: Value, once: Option<OnceId>) -> Result<String, Error> {
@@ -79,11 +103,28 @@ impl QueueItem {
     }
 }
 
-/// The connections and the lease of one call of [`Queue::take`].
+/// One call of [`Queue::take`] or [`Queue::work`]. Dropping it undoes what the worker has begun.
+struct Taking {
+    take: queue::Take,
+    worker: Worker,
+}
+
+impl Drop for Taking {
+    fn drop(&mut self) {
+        for request in self.take.withdrawal() {
+            // If this fails, other workers overtake this one after a second or two.
+            let _ =
+                run_blocking(self.worker.driver.conclude::<IgnoredAny>(request, Duration::ZERO));
+        }
+    }
+}
+
+/// The connections and the lease of a [`Taking`].
 struct Worker {
     driver: BlockingDriver,
     watch_link: UnixSocketNodeLink,
     lease: Option<Lease>,
+    stop: Arc<StopFlag>,
 }
 
 impl TakeDriver for Worker {
@@ -124,10 +165,24 @@ impl TakeDriver for Worker {
         watches: &mut Watches,
         until: Option<Time>,
     ) -> Result<Option<Event>, Error> {
-        next_event(&mut self.watch_link, watches, until.map(|at| Clock::Monotonic.instant(at)))
+        let clock = Clock::Monotonic;
+        while !self.is_interrupted() {
+            let event = self.watch_link.turn(watches, clock)?;
+            if event.is_some() || until.is_some_and(|until| clock.now() >= until) {
+                return Ok(event);
+            }
+            let wake_at = watches.wake_at().into_iter().chain(until).min();
+            let fds = [self.watch_link.as_fd(), self.stop.as_fd()];
+            wait_for(fds, wake_at.map(|at| clock.instant(at)));
+        }
+        Ok(None)
     }
 
     fn close_watches(&mut self) {
         self.watch_link = self.watch_link.another();
+    }
+
+    fn is_interrupted(&self) -> bool {
+        self.stop.is_set()
     }
 }

@@ -1,5 +1,11 @@
 //! Queues for the tokio client.
 
+mod place;
+mod work;
+
+pub(super) use place::QueuePlaces;
+pub use work::WorkSteps;
+
 use std::time::Duration;
 
 use distdb_protocol::client::Error;
@@ -12,6 +18,7 @@ use distdb_protocol::ops::request::OnceId;
 use distdb_protocol::time::Time;
 use distdb_protocol::value::Value;
 use serde::de::IgnoredAny;
+use tokio::sync::watch;
 use tokio::time::timeout_at;
 
 use crate::key_value::to_value;
@@ -28,7 +35,8 @@ impl Client {
     ///
     /// Fails unless `name` has 1 to 256 bytes, and no slash or control character.
     pub fn queue(&self, name: &str) -> Result<Queue, Error> {
-        Ok(Queue { keys: QueueKeys::named(name)?, client: self.clone() })
+        let is_stopped = watch::Sender::new(false);
+        Ok(Queue { keys: QueueKeys::named(name)?, client: self.clone(), is_stopped })
     }
 }
 
@@ -39,6 +47,7 @@ impl Client {
 pub struct Queue {
     keys: QueueKeys,
     client: Client,
+    is_stopped: watch::Sender<bool>,
 }
 
 impl Queue {
@@ -47,26 +56,27 @@ impl Queue {
     /// Returns `None` if no item has become free within [`Take::wait`]. If the cluster can't be
     /// reached at that time, this fails instead.
     ///
+    /// A call that gets no item keeps its place in the line of idle workers for the client's next
+    /// call, so a loop of limited waits writes nothing. Dropping the client gives the place up.
+    ///
     /// Dropping the future leaves no item taken, and uses none of its tries.
     pub async fn take(&self, options: Take) -> Result<Option<QueueItem>, Error> {
+        let mut taking = self.begin_taking(options)?;
+        let job = taking.take.next(&mut taking.worker, options.wait).await;
+        if let Some(place) = taking.take.detach_place(&mut taking.worker) {
+            self.client.queue_places.keep(place, &self.client);
+        }
+        Ok(job?.map(|job| taking.item(job)))
+    }
+
+    fn begin_taking(&self, options: Take) -> Result<Taking, Error> {
         let client = &self.client;
+        let mut take = options.worker(&self.keys, client.policy)?;
+        if let Some(place) = client.queue_places.resume(&self.keys, options.wait) {
+            take.resume_place(place);
+        }
         let driver = TokioDriver::of(client);
-        let mut taking = Taking {
-            take: options.worker(&self.keys, client.policy)?,
-            worker: Worker { driver, watch_link: client.link(), lease: None },
-        };
-        let Some(job) = taking.take.next(&mut taking.worker, options.wait).await? else {
-            // Leave the line of idle workers now, or the caller's next call would wait behind this.
-            for request in taking.take.withdrawal() {
-                let _ = taking.worker.driver.conclude::<IgnoredAny>(request, Duration::ZERO).await;
-            }
-            taking.take.on_withdrawn(&mut taking.worker);
-            return Ok(None);
-        };
-        let lease = taking.worker.lease.take().expect("an item has a lease");
-        let driver = TokioDriver::of(client);
-        let client = client.fenced(Fences::of_lease(lease.id()));
-        Ok(Some(QueueItem { job, lease, driver, client }))
+        Ok(Taking { take, worker: Worker { driver, watch_link: client.link(), lease: None } })
     }
 
     async fn add(&self, value: Value, once: Option<OnceId>) -> Result<String, Error> {
@@ -83,10 +93,30 @@ impl QueueItem {
     }
 }
 
-/// One call of [`Queue::take`]. Dropping it undoes what the worker has begun.
+/// One call of [`Queue::take`] or [`Queue::work`]. Dropping it undoes what the worker has begun.
 struct Taking {
     take: queue::Take,
     worker: Worker,
+}
+
+impl Taking {
+    /// Returns the guard of `job`, which gets the worker's lease.
+    fn item(&mut self, job: Job) -> QueueItem {
+        let lease = self.worker.lease.take().expect("an item has a lease");
+        let client = &self.worker.driver.0;
+        let driver = TokioDriver::of(client);
+        let client = client.fenced(Fences::of_lease(lease.id()));
+        QueueItem { job, lease, driver, client }
+    }
+
+    /// Undoes what the worker has begun, as dropping it does, but waits for that.
+    async fn withdraw(&mut self) {
+        for request in self.take.withdrawal() {
+            let _ = self.worker.driver.conclude::<IgnoredAny>(request, Duration::ZERO).await;
+        }
+        self.take.on_withdrawn(&mut self.worker);
+        self.worker.release().await;
+    }
 }
 
 impl Drop for Taking {
@@ -97,7 +127,7 @@ impl Drop for Taking {
     }
 }
 
-/// The connections and the lease of one call of [`Queue::take`].
+/// The connections and the lease of a [`Taking`].
 struct Worker {
     driver: TokioDriver,
     watch_link: Link,
