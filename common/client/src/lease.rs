@@ -7,9 +7,9 @@ use distdb_protocol::client::lease::{KeepAlive, Validity};
 use distdb_protocol::client::lock::LockSpec;
 use distdb_protocol::client::{Error, Policy};
 use distdb_protocol::identity::LeaseId;
-use distdb_protocol::ops::locks::{NamedLease, Sharing};
+use distdb_protocol::ops::locks::{LeaseGrant, NamedLease, Sharing};
 use distdb_protocol::ops::request::{Call, Request};
-use distdb_protocol::time::Time;
+use distdb_protocol::time::{Time, millis};
 
 use crate::config::Config;
 use crate::key_value::{to_key, to_value};
@@ -132,6 +132,10 @@ impl LeaseValidity {
 /// itself.
 pub(crate) fn release_outcome(revoked: Result<(), Error>) -> Result<(), Error> {
     revoked.or_else(|error| if error.is_lease_over() { Err(error) } else { Ok(()) })
+}
+
+pub(crate) fn grant(ttl: Duration) -> Call {
+    Call::new(Request::LeaseGrant(LeaseGrant::new(millis(ttl))))
 }
 
 pub(crate) fn revoke(lease: LeaseId) -> Call {

@@ -15,12 +15,14 @@ mod driver;
 mod fence;
 mod follow;
 mod lease;
+mod lease_connections;
 mod link;
 mod multiplexer;
 mod once;
 mod pool;
 mod queue;
 mod register;
+mod shared_link;
 mod streams;
 
 #[doc(hidden)]
@@ -61,8 +63,9 @@ use crate::watch::{Watch, WatchSubscription};
 
 /// An asynchronous client for a distdb cluster.
 ///
-/// A client and its clones share one connection, with up to 1,000 requests in flight. Each watch,
-/// lease and lock opens its own connection.
+/// A client and its clones share one connection, with up to 1,000 requests in flight. Their leases,
+/// including those of locks and queue items, share a second one. Requests for locks share further
+/// connections, 1,000 on each. Each watch opens its own connection, as does a `take` that waits.
 ///
 /// Requests that are in flight together take effect in any order. A write whose future is dropped
 /// may still take effect.

@@ -68,7 +68,7 @@ use std::time::Duration;
 use crate::ops::request::Call;
 use crate::time::Time;
 
-/// A client-side state machine that talks to one node at a time, on a connection of its own.
+/// A client-side state machine that talks to one node at a time.
 ///
 /// The driver, which owns the socket and the clock, runs a loop: it carries out every
 /// [`Machine::output`], and passes each received line to [`Machine::on_line`]. When neither outputs

@@ -8,13 +8,14 @@ use distdb_protocol::client::lease::KeepAlive;
 use distdb_protocol::client::{Error, Machine};
 use distdb_protocol::identity::LeaseId;
 use distdb_protocol::ops::fences::Fences;
-use distdb_protocol::ops::reply::Revoked;
+use distdb_protocol::ops::reply::{self, Revoked};
+use distdb_protocol::time::Time;
 
 use crate::blocking::background::{self, StopOnDrop, StopRequest};
 use crate::blocking::{Client, UnixSocketNodeLink, wait_for};
 use crate::lease::{self, LeaseValidity, Lock};
 use crate::raw::{Clock, Deadline, turn_acquire};
-use crate::shared_methods::lock;
+use crate::shared_methods::{lock, result};
 
 /// A lease that is renewed in the background, created by [`Client::lease`].
 ///
@@ -64,7 +65,30 @@ impl Lease {
     ///
     /// If the request fails, the lease is no longer renewed, and expires by itself.
     pub fn revoke(mut self) -> Result<(), Error> {
-        self.owner.revoke()
+        let outcome = self.owner.revoke();
+        self.forget();
+        outcome
+    }
+
+    /// Starts renewing the lease `id`, which the cluster has granted for `ttl`, over `link`. `sent`
+    /// is the time of [`Clock::Boot`] at which the granting request was first sent, before any
+    /// retries.
+    ///
+    /// This returns without waiting for the node, unless half of the TTL has passed already. It then
+    /// waits for a renewal. If that fails, the lease is revoked.
+    pub(super) fn adopt(
+        link: UnixSocketNodeLink,
+        id: LeaseId,
+        ttl: Duration,
+        sent: Time,
+    ) -> Result<Self, Error> {
+        let acquire = Acquire::granted(id, ttl, sent, link.policy());
+        hold(link, acquire, ttl).map(|(lease, _)| lease)
+    }
+
+    /// Stops renewing the lease without revoking it, because another request ends it.
+    pub(super) fn forget(mut self) {
+        self.owner.link = None;
     }
 }
 
@@ -131,18 +155,18 @@ impl LockGuard {
     }
 }
 
-/// Revokes a lease when it is dropped, unless `revoke` was called before.
+/// Revokes a lease when it is dropped.
 #[derive(Debug)]
 struct RevokeLeaseOnDrop {
     id: LeaseId,
     ttl: Duration,
-    /// The connection to the node, used to revoke the lease. `None` once that has been attempted.
+    /// The connection to the node, used to revoke the lease. `None` if it must not be revoked.
     link: Option<UnixSocketNodeLink>,
 }
 
 impl RevokeLeaseOnDrop {
     fn revoke(&mut self) -> Result<(), Error> {
-        let Some(mut link) = self.link.take() else { return Ok(()) };
+        let Some(link) = &mut self.link else { return Ok(()) };
         let deadline = link.deadline().min(Deadline::after(self.ttl));
         link.run::<Revoked>(link.lasting_attempts(lease::revoke(self.id), deadline)).map(drop)
     }
@@ -154,9 +178,11 @@ impl Drop for RevokeLeaseOnDrop {
     }
 }
 
-pub(super) fn grant(link: UnixSocketNodeLink, ttl: Duration) -> Result<Lease, Error> {
-    let acquire = Acquire::lease(Clock::Boot.now(), ttl, link.policy());
-    hold(link, acquire, ttl).map(|(lease, _)| lease)
+pub(super) fn grant(mut link: UnixSocketNodeLink, ttl: Duration) -> Result<Lease, Error> {
+    let sent = Clock::Boot.now();
+    let attempts = link.lasting_attempts(lease::grant(ttl), link.deadline());
+    let granted: reply::Lease = result(link.run(attempts)?.0);
+    Lease::adopt(link, granted.lease, Duration::from_millis(granted.ttl_ms), sent)
 }
 
 pub(super) fn acquire(client: &Client, lock: &Lock) -> Result<LockGuard, Error> {

@@ -1,4 +1,5 @@
-//! Leases and locks for the tokio client. A background task renews each lease.
+//! Leases and locks for the tokio client. A background task renews each lease, on a connection
+//! that all leases of the client share.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -9,8 +10,9 @@ use distdb_protocol::client::retry::Awaits;
 use distdb_protocol::client::{Error, Machine};
 use distdb_protocol::identity::LeaseId;
 use distdb_protocol::ops::fences::Fences;
-use distdb_protocol::ops::reply::Revoked;
+use distdb_protocol::ops::reply::{self, Revoked};
 use distdb_protocol::ops::request::{Call, Request};
+use distdb_protocol::time::Time;
 use serde::de::IgnoredAny;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -19,7 +21,8 @@ use tokio::time::timeout;
 use crate::lease::{self, LeaseValidity, Lock};
 use crate::raw::{Clock, Deadline};
 use crate::shared_methods::{lock, result};
-use crate::tokio::{Client, Link};
+use crate::tokio::Client;
+use crate::tokio::shared_link::{Purpose, SharedLink};
 
 /// A lease that is renewed in the background, created by [`Client::lease`].
 ///
@@ -74,16 +77,36 @@ impl Lease {
     /// Revokes the lease, which removes the keys that are attached to it.
     ///
     /// If the request fails, the lease is no longer renewed, and expires by itself.
-    pub async fn revoke(mut self) -> Result<(), Error> {
+    pub async fn revoke(self) -> Result<(), Error> {
         let outcome = revoke(self.owner.client.clone(), self.owner.id).await;
-        self.owner.is_revoked = true;
+        self.forget();
         outcome
     }
 
-    /// Stops renewing the lease, and returns the request that the caller must send to revoke it.
-    pub(super) fn into_revocation(mut self) -> Request {
+    /// Starts renewing the lease `id`, which the cluster has granted for `ttl`. `sent` is the time
+    /// of [`Clock::Boot`] at which the granting request was first sent, before any retries.
+    ///
+    /// This returns without a request or a suspension, unless half of the TTL has passed already.
+    /// It then waits for a renewal. If that fails, or the future is dropped, the lease is revoked.
+    pub(super) async fn adopt(
+        client: &Client,
+        id: LeaseId,
+        ttl: Duration,
+        sent: Time,
+    ) -> Result<Self, Error> {
+        hold(client, Acquire::granted(id, ttl, sent, client.policy)).await.map(|(lease, _)| lease)
+    }
+
+    /// Stops renewing the lease without revoking it, because another request ends it.
+    pub(super) fn forget(mut self) {
         self.owner.is_revoked = true;
-        lease::revoke(self.owner.id).request
+    }
+
+    /// Stops renewing the lease, and returns the request that the caller must send to revoke it.
+    pub(super) fn into_revocation(self) -> Request {
+        let revocation = lease::revoke(self.owner.id).request;
+        self.forget();
+        revocation
     }
 }
 
@@ -219,8 +242,9 @@ async fn revoke(client: Client, id: LeaseId) -> Result<(), Error> {
 }
 
 pub(super) async fn grant(client: &Client, ttl: Duration) -> Result<Lease, Error> {
-    let acquire = Acquire::lease(Clock::Boot.now(), ttl, client.policy);
-    hold(client, acquire).await.map(|(lease, _)| lease)
+    let sent = Clock::Boot.now();
+    let granted: reply::Lease = result(client.request(lease::grant(ttl)).await?.0);
+    Lease::adopt(client, granted.lease, Duration::from_millis(granted.ttl_ms), sent).await
 }
 
 pub(super) async fn acquire(client: &Client, lock: &Lock) -> Result<LockGuard, Error> {
@@ -231,12 +255,13 @@ pub(super) async fn acquire(client: &Client, lock: &Lock) -> Result<LockGuard, E
 
 /// Runs `acquire` to its end. Returns the lease, and the token of its lock, if it has one.
 async fn hold(client: &Client, mut acquire: Acquire) -> Result<(Lease, Option<u64>), Error> {
-    let mut link = client.link();
-    let mut claim_link = client.link();
+    let mut link = SharedLink::new(&client.pool, Purpose::Renewals);
+    let mut claim_link = SharedLink::new(&client.pool, Purpose::Claim);
     let mut owner = None;
     let token = loop {
         match next_event(client, &mut acquire, &mut link, &mut claim_link).await {
             Ok(Event::Leased(id)) => {
+                link.connect_early();
                 owner = Some(RevokeLeaseOnDrop { id, client: client.clone(), is_revoked: false });
             }
             Ok(Event::Lapsed) => owner = None,
@@ -260,22 +285,30 @@ async fn hold(client: &Client, mut acquire: Acquire) -> Result<(Lease, Option<u6
 async fn next_event(
     client: &Client,
     acquire: &mut Acquire,
-    lease_link: &mut Link,
-    claim_link: &mut Link,
+    lease_link: &mut SharedLink,
+    claim_link: &mut SharedLink,
 ) -> Result<Event, Error> {
     let clock = Clock::Boot;
     loop {
         match acquire.step(clock.now())? {
             Some(Step::Grant(request, timeout)) => {
                 let granted = client.with_timeout(timeout).request(Call::new(*request)).await;
-                *lease_link = client.link();
+                *lease_link = SharedLink::new(&client.pool, Purpose::Renewals);
+                *claim_link = SharedLink::new(&client.pool, Purpose::Claim);
                 acquire.on_grant(clock.now(), granted.map(|(reply, _)| result(reply)))?;
             }
-            Some(Step::Follow) => *claim_link = lease_link.another(),
+            Some(Step::Follow) => _ = claim_link.follow(lease_link),
             Some(Step::Event(event)) => return Ok(event),
             None => {
                 let pause = acquire.step_at().map_or(Duration::MAX, |at| at.since(clock.now()));
-                let (keep_alive, claim) = acquire.machines();
+                let (keep_alive, mut claim) = acquire.machines();
+                // A failed claim moves on by itself. Bring it back after each renewal, because only
+                // renewals show whether a node hangs.
+                if let Some(claim) = &mut claim
+                    && claim_link.follow(lease_link)
+                {
+                    claim.on_moved(clock.now());
+                }
                 let outcome = tokio::select! {
                     renewed = run(lease_link, keep_alive) => renewed.map(|_| None),
                     claimed = run(claim_link, claim) => claimed.map(Some),
@@ -292,19 +325,26 @@ async fn next_event(
 }
 
 /// Runs `machine` until its next event. Without a machine, this never returns.
-async fn run<M: Machine>(link: &mut Link, machine: Option<&mut M>) -> Result<M::Event, Error> {
+async fn run<M: Machine>(
+    link: &mut SharedLink,
+    machine: Option<&mut M>,
+) -> Result<M::Event, Error> {
     match machine {
-        Some(machine) => link.next(machine, Clock::Boot).await,
+        Some(machine) => link.next(machine).await,
         None => std::future::pending().await,
     }
 }
 
 /// Renews a lease until it is lost, or its [`Lease`] is dropped.
-async fn renew(mut link: Link, mut keep_alive: KeepAlive, validity: watch::Sender<LeaseValidity>) {
+async fn renew(
+    mut link: SharedLink,
+    mut keep_alive: KeepAlive,
+    validity: watch::Sender<LeaseValidity>,
+) {
     let mut lasts = true;
     while lasts {
         let renewed = tokio::select! {
-            renewed = link.next(&mut keep_alive, Clock::Boot) => renewed,
+            renewed = link.next(&mut keep_alive) => renewed,
             () = validity.closed() => return,
         };
         let deadline = renewed.map(|_| keep_alive.deadline());

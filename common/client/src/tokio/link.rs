@@ -1,4 +1,4 @@
-//! A connection that is dedicated to one task, such as a watch or a lease.
+//! A connection that is dedicated to one task, such as a watch.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -26,11 +26,14 @@ impl NodeLineReader {
     /// Connects to the first socket that has a daemon, starting at the index `at`. Returns the
     /// reading and the writing half.
     pub fn open(config: &Config, at: &mut usize) -> Result<(Self, OwnedWriteHalf), Error> {
-        let local = UnixSocketTransport(config.clone());
+        open_any(config.find_sockets()?, at, |socket| Self::connect(config, socket))
+    }
+
+    /// Connects to the daemon at `socket`. Returns the reading and the writing half.
+    pub(super) fn connect(config: &Config, socket: &Path) -> Result<(Self, OwnedWriteHalf), Error> {
         // This blocking connect does not stall the runtime, because its deadline is now. A Unix
         // socket either connects at once or, if the listener's queue is full, times out at once.
-        let opened =
-            open_any(config.find_sockets()?, at, |socket| local.open(socket, Instant::now()));
+        let opened = UnixSocketTransport(config.clone()).open(socket, Instant::now());
         let stream = opened.map_err(|error| match error.code() {
             Some(ErrorCode::Timeout) => Failure::new(ErrorCode::Overloaded, error.message()).into(),
             Some(_) | None => error,
@@ -102,9 +105,9 @@ impl NodeLineReader {
     }
 }
 
-/// A tokio connection that is dedicated to one long-running activity, such as a watch or the
-/// renewal of a lease. The activity is a state machine without IO; the link sends its requests and
-/// passes it the answers. It talks to one node at a time.
+/// A tokio connection that is dedicated to one long-running activity, such as a watch. The
+/// activity is a state machine without IO; the link sends its requests and passes it the answers.
+/// It talks to one node at a time.
 #[derive(Debug)]
 pub struct Link {
     config: Config,

@@ -1,10 +1,12 @@
 //! Multiplexes many requests on one connection, and matches the answers by id.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use distdb_protocol::client::Error;
 use distdb_protocol::client::pipeline::{id_of, refusal_in};
 use distdb_protocol::ops::OUTSTANDING_MAX;
 use distdb_protocol::ops::failure::{Applied, Failure};
@@ -71,9 +73,16 @@ impl RequestMultiplexer {
         lock(&self.shared.state).end_reason.is_none()
     }
 
-    /// Returns the reason that the node gave for closing the connection, if any.
-    pub(super) fn refusal(&self) -> Option<Failure> {
-        lock(&self.shared.state).refusal.clone()
+    /// Ends the connection, which fails all of its unanswered requests.
+    pub(super) fn close(&self) {
+        self.task.abort();
+    }
+
+    /// Returns the error of a request whose answer from `socket` was `lost`. If the node gave a
+    /// reason for closing the connection, the error is that reason.
+    pub(super) fn error(&self, lost: ReceiveError, socket: &Path, timeout: Duration) -> Error {
+        let refusal = lock(&self.shared.state).refusal.clone();
+        refusal.map_or_else(|| lost.error(socket, timeout), Error::from)
     }
 
     /// Whether the node seems hung: requests are pending, and it has answered none for
@@ -87,21 +96,30 @@ impl RequestMultiplexer {
         self.last_id.fetch_add(1, Ordering::Relaxed) + 1
     }
 
-    /// Sends `line`, a request with the id `id`, and waits for its answer. In an error, `Applied`
-    /// is `No` if the request was never queued for sending, and `Unknown` if the node may have
-    /// received it.
+    /// Returns the permit for one more request, or `None` if [`IN_FLIGHT_MAX`] are unanswered.
+    pub(super) fn try_reserve(&self) -> Option<OwnedSemaphorePermit> {
+        Arc::clone(&self.permits).try_acquire_owned().ok()
+    }
+
+    /// Sends `line`, a request with the id `id`, and waits for its answer. Without a `reserved`
+    /// permit, it first waits for one. In an error, `Applied` is `No` if the request was never
+    /// queued for sending, and `Unknown` if the node may have received it.
     pub(super) async fn exchange(
         &self,
         id: u64,
         line: Vec<u8>,
+        reserved: Option<OwnedSemaphorePermit>,
         deadline: Deadline,
     ) -> Result<Vec<u8>, (ReceiveError, Applied)> {
         let mut applied = Applied::No;
         let answer = async {
-            let permit = Arc::clone(&self.permits)
-                .acquire_owned()
-                .await
-                .map_err(|_| ReceiveError::Closed)?;
+            let permit = match reserved {
+                Some(permit) => permit,
+                None => {
+                    let permit = Arc::clone(&self.permits).acquire_owned().await;
+                    permit.map_err(|_| ReceiveError::Closed)?
+                }
+            };
             let answer = self.shared.enqueue(id, line, permit)?;
             applied = Applied::Unknown;
             answer
@@ -115,7 +133,7 @@ impl RequestMultiplexer {
 
 impl Drop for RequestMultiplexer {
     fn drop(&mut self) {
-        self.task.abort();
+        self.close();
     }
 }
 

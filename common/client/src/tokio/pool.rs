@@ -1,13 +1,14 @@
-//! Sends and retries the requests of the tokio client. It holds the connection and the request ids
+//! Sends and retries the requests of the tokio client. It holds the connections and the request ids
 //! that a client's clones share.
 
+use std::path::Path;
 use std::sync::{Arc, Mutex};
 
 use distdb_protocol::client::retry::{Attempts, Awaits, RequestIds, Step};
 use distdb_protocol::client::{Error, Patience, Policy};
 use distdb_protocol::ops::failure::{Applied, ErrorCode};
 use distdb_protocol::ops::reply::ReplyLine;
-use distdb_protocol::ops::request::Call;
+use distdb_protocol::ops::request::{Call, Request};
 use distdb_protocol::ops::{Id, OUTSTANDING_MAX, frame};
 use distdb_protocol::sizes::LINE_BYTES_MAX;
 use serde::de::DeserializeOwned;
@@ -16,6 +17,7 @@ use crate::config::Config;
 use crate::key_value::invalid;
 use crate::raw::{self, Clock, Deadline};
 use crate::shared_methods::lock;
+use crate::tokio::lease_connections::LeaseConnections;
 use crate::tokio::link::{Link, NodeLineReader};
 use crate::tokio::multiplexer::RequestMultiplexer;
 
@@ -26,6 +28,7 @@ pub(super) struct ConnectionPool {
     /// deadline is set after one such request has failed. Without it, a program that drops many
     /// leases while the cluster has no quorum would block for one timeout per lease.
     pub(super) skip_revocations_until: Mutex<Option<Deadline>>,
+    pub(super) leases: LeaseConnections,
     current: Mutex<ActivePoolConnection>,
     /// The request id generators that are not in use; each has its own client id.
     ///
@@ -59,13 +62,26 @@ impl ConnectionPool {
         Self {
             config,
             skip_revocations_until: Mutex::default(),
+            leases: LeaseConnections::default(),
             current: Mutex::default(),
             idle_ids: Mutex::default(),
         }
     }
 
     pub(super) fn link(&self) -> Link {
-        Link::new(self.config.clone(), lock(&self.current).at)
+        Link::new(self.config.clone(), self.node())
+    }
+
+    /// Returns the index of the socket that the next request tries first.
+    pub(super) fn node(&self) -> usize {
+        lock(&self.current).at
+    }
+
+    /// Returns the connection of ordinary requests, if it is open and leads to `socket`.
+    pub(super) fn connection_to(&self, socket: &Path) -> Option<Arc<RequestMultiplexer>> {
+        let current = lock(&self.current);
+        let connection = current.connection.as_ref().filter(|connection| connection.is_open())?;
+        (self.config.sockets()[current.at] == socket).then(|| Arc::clone(connection))
     }
 
     /// Sends a request, and retries until the timeout if that is safe and may help.
@@ -82,7 +98,8 @@ impl ConnectionPool {
         let mut attempts = Attempts::new(now, call, now + deadline.remaining(), policy, &mut ids.1);
         loop {
             let (at, line) = match self.connect(attempts.awaits(), deadline).await {
-                Ok((at, connection)) => {
+                Ok((at, ordinary)) => {
+                    let connection = self.reserved_for(attempts.call(), at).unwrap_or(ordinary);
                     (at, self.exchange(at, &connection, &mut attempts, policy).await)
                 }
                 Err(error) => (usize::MAX, Err(error)),
@@ -104,6 +121,15 @@ impl ConnectionPool {
                 tokio::time::sleep(pause).await;
             }
         }
+    }
+
+    /// Returns the connection to the node `at` on which `call` overtakes ordinary requests, if
+    /// there is one. Only a revocation does, because other clients may be waiting for its locks.
+    fn reserved_for(&self, call: &Call, at: usize) -> Option<Arc<RequestMultiplexer>> {
+        if !matches!(call.request, Request::LeaseRevoke(_)) {
+            return None;
+        }
+        self.leases.for_revocation(&self.config.sockets()[at])
     }
 
     /// Returns how long to sleep before retrying a request (`None`: no sleep), or the request's
@@ -158,10 +184,9 @@ impl ConnectionPool {
                 format!("the request has {} bytes; the limit is {LINE_BYTES_MAX}", line.len());
             return Err(invalid(ErrorCode::TooLarge, message));
         }
-        let answer = connection.exchange(id, line, Deadline::after(due.since(now))).await;
+        let answer = connection.exchange(id, line, None, Deadline::after(due.since(now))).await;
         answer.map_err(|(lost, applied)| {
-            let error = || lost.error(&self.config.sockets()[at], policy.timeout);
-            let error = connection.refusal().map_or_else(error, Error::from);
+            let error = connection.error(lost, &sockets[at], policy.timeout);
             // A node that shuts down cleanly has answered every request that it executed, so an
             // unanswered request was not applied.
             let is_settled = error.code() == Some(ErrorCode::ShuttingDown);

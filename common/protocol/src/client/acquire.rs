@@ -111,6 +111,16 @@ impl Acquire {
         }
     }
 
+    /// Starts from a `lease` that is granted already, by a request that was first sent at `sent`.
+    /// What remains is to wait until enough of its `ttl` is left.
+    pub fn granted(lease: LeaseId, ttl: Duration, sent: Time, policy: Policy) -> Self {
+        Self {
+            keep_alive: Some(KeepAlive::of(lease, ttl, sent, policy)),
+            steps: [Step::Event(Event::Leased(lease))].into(),
+            ..Self::lease(sent, ttl, policy)
+        }
+    }
+
     /// Starts acquiring `lock`, through outages, for at most `wait`. A wait of zero does not join
     /// the lock's queue, but allows one request timeout, because even a single attempt takes time.
     pub fn lock(

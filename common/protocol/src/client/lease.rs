@@ -49,8 +49,10 @@ impl KeepAlive {
     /// Starts renewing the lease `granted`. The first TTL counts from `sent`, which must be the
     /// time when the client first sent the request for the lease, before any retries.
     pub fn new(sent: Time, granted: &Lease, policy: Policy) -> Self {
-        let lease = granted.lease;
-        let ttl = Duration::from_millis(granted.ttl_ms);
+        Self::of(granted.lease, Duration::from_millis(granted.ttl_ms), sent, policy)
+    }
+
+    pub(super) fn of(lease: LeaseId, ttl: Duration, sent: Time, policy: Policy) -> Self {
         let confirmed = sent;
         let next_at = sent + ttl / 3;
         Self {

@@ -67,7 +67,7 @@ class Client(Wrapper[_native.Client]):
     def close(self) -> None:
         """Gives up the connection and the session. A later request connects again.
 
-        Watches, followers and guards have their own connections, and go on.
+        Watches, followers and guards keep the connections that they need, and go on.
         """
         self._native.close()
 
