@@ -18,7 +18,6 @@ use distdb_client::raw::{Clock, WriteFences};
 use distdb_protocol::client::acquire::{Acquire, Event};
 use distdb_protocol::client::lock::LockSpec;
 use distdb_protocol::identity::ClusterId;
-use distdb_protocol::key::Key;
 use distdb_protocol::ops::failure::{ErrorCode, Failure};
 use distdb_protocol::ops::fences::Fences;
 use distdb_protocol::ops::reply::Claimed;
@@ -70,11 +69,11 @@ impl AcquiredLock {
 
     /// Releases the lock. If `is_lost`, the lease has probably expired already, so this makes only
     /// one brief attempt to revoke it.
-    pub(crate) fn release(self, name: &Key, is_lost: bool, output: &CliOutputStreams) {
+    pub(crate) fn release(self, is_lost: bool, output: &CliOutputStreams) {
         if is_lost {
             self.held_lease.abandon();
         } else {
-            release_lease(self.held_lease, Some((name, self.token)), output);
+            release_lease(self.held_lease, output);
         }
     }
 }
@@ -100,10 +99,10 @@ pub(crate) fn hold(
         Err(exit) => return Ok(exit),
     };
     if let Some(stdin) = stdin {
-        return hold_without_command(held, &stdin, &spec.name, output)?.exit(&spec.name);
+        return hold_without_command(held, &stdin, output)?.exit(&spec.name);
     }
     let ending = held.run(command, output.style());
-    held.release(&spec.name, matches!(ending, Ok(ChildOutcome::Lost(_))), output);
+    held.release(matches!(ending, Ok(ChildOutcome::Lost(_))), output);
     ending?.exit(&spec.name)
 }
 
@@ -146,7 +145,7 @@ pub(crate) fn get(
     }
     let released = held_lease.map(|held_lease| {
         let client_and_id = (held_lease.another_client(), held_lease.id);
-        release_lease(held_lease, None, output);
+        release_lease(held_lease, output);
         client_and_id
     });
     if let Some(signal) = signals.and_then(UnixSignalReader::ending) {
@@ -202,7 +201,6 @@ fn wait_for_lock(
 fn hold_without_command(
     mut held: AcquiredLock,
     stdin: &HoldingStdin,
-    name: &Key,
     output: &mut CliOutputStreams,
 ) -> Result<ChildOutcome, CliError> {
     let AcquiredLock { held_lease, token, signals, .. } = &mut held;
@@ -211,7 +209,7 @@ fn hold_without_command(
         .check_open()
         .and_then(|()| print_token(*token, held_lease, output))
         .and_then(|()| wait_until_hold_ends(held_lease, stdin, signals));
-    held.release(name, matches!(outcome, Ok(LockHoldEndReason::Lost(_))), output);
+    held.release(matches!(outcome, Ok(LockHoldEndReason::Lost(_))), output);
     Ok(match outcome? {
         LockHoldEndReason::Over => ChildOutcome::Ended(CliExitCode::DONE),
         LockHoldEndReason::Interrupted(signal) => ChildOutcome::Ended(signals::die_of(signal)),
@@ -271,15 +269,10 @@ fn wait_until_hold_ends(
     }
 }
 
-/// Releases a lock and revokes its lease. `claim` is the lock's name and fencing token, or `None`
-/// to revoke only the lease. A failure is only reported, because both end anyway when the lease
-/// expires.
-pub(crate) fn release_lease(
-    held_lease: HeldLease,
-    claim: Option<(&Key, u64)>,
-    output: &CliOutputStreams,
-) {
-    let Err(error) = held_lease.end(claim) else { return };
+/// Revokes a lease, which releases its lock. A failure is only reported, because both end anyway
+/// when the lease expires.
+pub(crate) fn release_lease(held_lease: HeldLease, output: &CliOutputStreams) {
+    let Err(error) = held_lease.end() else { return };
     if !error.is_lease_over() {
         output.note(&format!(
             "could not release the lock ({error}); it is released when its lease expires"

@@ -65,7 +65,7 @@ pub(crate) fn once(
         None => held.run(UserCommand::job(&once.command), output.style()),
     };
     let ending = ending.map(|ending| ending.failing_if_interrupted(held.signals));
-    held.release(&name, matches!(ending, Ok(ChildOutcome::Lost(_))), output);
+    held.release(matches!(ending, Ok(ChildOutcome::Lost(_))), output);
     ending?.exit(&name)
 }
 

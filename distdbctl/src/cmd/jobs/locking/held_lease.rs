@@ -11,15 +11,15 @@ use distdb_protocol::client::lease::KeepAlive;
 use distdb_protocol::identity::LeaseId;
 use distdb_protocol::key::Key;
 use distdb_protocol::ops::failure::{ErrorCode, Failure};
-use distdb_protocol::ops::locks::{Claimant, NamedLease, Unlock};
-use distdb_protocol::ops::reply::{Lease, Revoked, Unlocked};
+use distdb_protocol::ops::locks::NamedLease;
+use distdb_protocol::ops::reply::{Lease, Revoked};
 use distdb_protocol::ops::request::Request;
 use distdb_protocol::time::millis;
 
 use crate::cmd::jobs::locking::claim::PendingLock;
 use crate::cmd::jobs::locking::holder;
 use crate::connect::client::{CliNodeClient, Deadline};
-use crate::error::{CliError, CliErrorCode};
+use crate::error::CliError;
 use crate::output::CliOutputStreams;
 use crate::process::boottime::BootClockInstant;
 use crate::process::stopping::KillDeadlines;
@@ -161,31 +161,17 @@ impl HeldLease {
         self.is_left_to_expire
     }
 
-    /// Releases a lock and revokes the lease. `claim` is the lock's name and fencing token, or
-    /// `None` to revoke only the lease. If the requests time out, both end when the lease expires.
-    pub(crate) fn end(self, claim: Option<(&Key, u64)>) -> Result<(), CliError> {
+    /// Revokes the lease, which releases its locks. If the request times out, the lease expires.
+    pub(crate) fn end(self) -> Result<(), CliError> {
         if self.is_left_to_expire {
             return Ok(());
         }
-        // Release the lock and the lease over a new connection, because the reply to a keep-alive
-        // may still be pending on the existing connection.
+        // Use a new connection, because the reply to a keep-alive may still be pending on the
+        // existing one.
         let mut client = self.client.another();
         let last = self.deadlines().kill_at.remaining();
         let last = last.clamp(CONNECT_MAX, client.timeout().max(CONNECT_MAX));
-        let deadline = Deadline::after(last);
-        if let Some((name, token)) = claim {
-            let by = Claimant::Token(token);
-            let unlock = Request::Unlock(Unlock { name: name.clone(), by });
-            match client.call_until::<Unlocked>(&unlock, deadline) {
-                // Fail on any error but `denied`. A user who has lost the permission for the lock
-                // can still revoke the lease, which releases the lock too.
-                Err(error) if error.code != CliErrorCode::Node(ErrorCode::Denied) => {
-                    return Err(error);
-                }
-                Ok(_) | Err(_) => {}
-            }
-        }
-        client.call_until::<Revoked>(&self.revoke(), deadline).map(drop)
+        client.call_until::<Revoked>(&self.revoke(), Deadline::after(last)).map(drop)
     }
 
     /// Briefly tries to revoke a lease that is presumed lost, so that others need not wait if it

@@ -61,7 +61,7 @@ impl TakeDriver for CliTakeDriver<'_> {
 
     async fn release(&mut self) {
         if let Some(held_lease) = self.held_lease.take() {
-            locking::release_lease(held_lease, None, self.output);
+            locking::release_lease(held_lease, self.output);
         }
     }
 

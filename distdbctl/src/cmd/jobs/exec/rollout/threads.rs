@@ -220,6 +220,6 @@ fn hold(
     }
     send(RolloutEvent::LockLost(outcome.err()));
     if let Some(lease) = lease {
-        locking::release_lease(lease, None, output);
+        locking::release_lease(lease, output);
     }
 }
