@@ -24,7 +24,7 @@ costs() {
     eventually costs 3 ctl lock l --ttl 1h -- true
     eventually costs 3 ctl elect e v --ttl 1h -- true
     expect 1 ctl leader l
-    [ -z "$(ctl lease list)" ]
+    [ "$(of node1 lease_list 'leases | length')" = 0 ]
 }
 
 @test "the keys on a lock's lease are gone when the next holder starts" {
@@ -35,4 +35,38 @@ costs() {
     touch go-first
     wait "$helper"
     [ "$(cat seen)" = 0 ]
+}
+
+@test "a once that skips costs one read, and no log entry" {
+    ctl once n --per 1d -- true
+    eventually costs 0 ctl once n --per 1d -E 0 -- false
+    start_relay node1
+    expect 4 ctl --socket relay.sock once n --per 1d -v -- false
+    [[ $stderr == *'n has already run in this period'* ]]
+    eventually has_requests 1 get
+    has_lines sent 1
+}
+
+@test "a once whose job is done skips beside a forced run, but not once its record is deleted" {
+    ctl once n --per 1d -- true
+    job once n --force -- ./work first
+    eventually holds_lock first
+    expect 4 ctl once n --per 1d -- false
+    [ -z "$stderr" ]
+    ctl delete once/n
+    job once n --per 1d -- touch ran
+    eventually wait_behind once/n 1
+    touch go-first
+    wait "$helper"
+    [ -e ran ]
+}
+
+@test "once -w waits out an outage that its first read meets" {
+    kill_node node1
+    expect 68 ctl once n --per 1d --timeout 100ms -- true
+    job once n --per 1d --timeout 1s -w 1h -- touch ran
+    eventually has_passed "$(now_ms)" 2000
+    start_node node1
+    wait "$helper"
+    [ -e ran ]
 }

@@ -52,6 +52,10 @@ fn a_program_and_a_script_share_the_lock_and_the_record_of_once() -> Result<(), 
     finish(holder);
     assert!(client.once("b", DAY)?.is_none());
     assert_eq!(client.leader("once/b")?, None);
+
+    // A job that is done is skipped without its lock.
+    let _lock = client.lock(Lock::new("once/b").ttl(LONG))?;
+    assert!(client.once(Once::new("b").wait(NO_WAIT), DAY)?.is_none());
     Ok(())
 }
 

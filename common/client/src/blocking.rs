@@ -143,7 +143,7 @@ impl Client {
     /// The lock is held until the returned [`LockGuard`] is dropped. Use [`Lock::wait`] to limit
     /// the wait.
     pub fn lock(&self, lock: impl Into<Lock>) -> Result<LockGuard, Error> {
-        lease::acquire(self, &lock.into())
+        lease::hold_lock(self, lease::prepare(self, &lock.into())?)
     }
 
     /// Returns an iterator over the successive leaders of the election or lock `name`.

@@ -73,17 +73,17 @@ pub(crate) async fn run_if_due(
 /// Defines `Client::once` and `OnceGuard` for the blocking or the tokio client.
 ///
 /// `$driver` is that client's driver, and `$run` is applied to each future of the shared logic. The
-/// rest is as for [`methods`](crate::shared_methods::methods).
+/// rest is as for [`methods`](crate::shared_methods::methods). The caller defines `read_record`.
 macro_rules! once_methods {
     ($driver:ident, $run:path, $($async:ident)?; $($await:tt)*) => {
         impl Client {
             /// Returns a guard if the job must run in this `period`, or `None` if it has already
             /// succeeded.
             ///
-            /// If another process is running the job, this waits for its outcome. The job counts as
-            /// done only after [`OnceGuard::complete`], until 90% of `period` has passed since its
-            /// first attempt. The margin lets a timer fire a little early, and covers differences
-            /// between clocks.
+            /// A job that is done costs one read. Otherwise, if another process is running the job,
+            /// this waits for its outcome. The job counts as done only after
+            /// [`OnceGuard::complete`], until 90% of `period` has passed since its first attempt.
+            /// The margin lets a timer fire a little early, and covers differences between clocks.
             ///
             /// This shares its lock and its records with `distdbctl once`. In the tokio client,
             /// dropping the future leaves nothing held.
@@ -93,7 +93,13 @@ macro_rules! once_methods {
                 period: Duration,
             ) -> Result<Option<OnceGuard>, Error> {
                 let (options, call) = once.into().call(period)?;
-                let lock = self.lock(options.clone())$($await)*?;
+                let mut acquire = lease::prepare(self, &options)?;
+                let timeout = acquire.request_timeout(Clock::Boot.now());
+                let read = read_record(self, call.record_request(), timeout)$($await)*;
+                if call.done_before_lock(read, &mut acquire, Clock::Boot.now())?.is_some() {
+                    return Ok(None);
+                }
+                let lock = lease::hold_lock(self, acquire)$($await)*?;
                 let mut driver = $driver::of(self);
                 let due = $run(run_if_due(call, &mut driver, &options, lock.token()))$($await)*;
                 match due {

@@ -176,7 +176,8 @@ impl Client {
     /// The lock is held until the returned [`LockGuard`] is dropped. Dropping the future before it
     /// completes removes this client from the lock's queue.
     pub async fn lock(&self, lock: impl Into<Lock>) -> Result<LockGuard, Error> {
-        lease::acquire(self, &lock.into()).await
+        let acquire = lease::prepare(self, &lock.into())?;
+        lease::hold_lock(self, acquire).await
     }
 
     /// Returns a stream of the successive leaders of the election or lock `name`.

@@ -81,6 +81,22 @@ def test_a_job_is_done_only_after_a_run_without_an_exception(db, node):
     assert node.status(*ONCE, "--", "true") == 4
 
 
+def test_a_job_that_is_done_and_a_free_lock_cost_0_and_3_log_entries(db):
+    def entries_of(work):
+        before = db.call("status")["commit_index"]
+        work()
+        return db.call("status")["commit_index"] - before
+
+    def skip():
+        with pytest.raises(distdb.AlreadyDone):
+            db.once("report", DAY)
+
+    db.once("report", DAY).complete()
+    # The leader may add an entry of its own at any time.
+    eventually(lambda: entries_of(skip) == 0)
+    eventually(lambda: entries_of(lambda: db.lock("job", ttl=3_600).release()) == 3)
+
+
 def test_a_program_waits_for_a_scripts_run_and_then_finds_the_job_done(db, node, start, background):
     script = start(node.command(*ONCE, "--", "sh", "-c", "echo running; cat"))
     assert script.line() == "running"

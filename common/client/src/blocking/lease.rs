@@ -83,7 +83,7 @@ impl Lease {
         sent: Time,
     ) -> Result<Self, Error> {
         let acquire = Acquire::granted(id, ttl, sent, link.policy());
-        hold(link, acquire, ttl).map(|(lease, _)| lease)
+        hold(link, acquire).map(|(lease, _)| lease)
     }
 
     /// Stops renewing the lease without revoking it, because another request ends it.
@@ -185,25 +185,25 @@ pub(super) fn grant(mut link: UnixSocketNodeLink, ttl: Duration) -> Result<Lease
     Lease::adopt(link, granted.lease, Duration::from_millis(granted.ttl_ms), sent)
 }
 
-pub(super) fn acquire(client: &Client, lock: &Lock) -> Result<LockGuard, Error> {
-    let link = client.another();
-    let acquire = lock.acquire(&client.config, link.policy())?;
-    let (lease, token) = hold(link, acquire, lock.ttl)?;
+/// Returns the state machine for [`hold_lock`]. The limit on the wait for `lock` counts from now.
+pub(super) fn prepare(client: &Client, lock: &Lock) -> Result<Acquire, Error> {
+    lock.acquire(&client.config, client.config.policy())
+}
+
+pub(super) fn hold_lock(client: &Client, acquire: Acquire) -> Result<LockGuard, Error> {
+    let (lease, token) = hold(client.another(), acquire)?;
     let token = token.expect("a lock was wanted");
     Ok(LockGuard { lease, token, client: client.fenced(Fences::of_token(token)) })
 }
 
 /// Runs `acquire` to its end. Returns the lease, and the token of its lock, if it has one.
-fn hold(
-    mut link: UnixSocketNodeLink,
-    mut acquire: Acquire,
-    ttl: Duration,
-) -> Result<(Lease, Option<u64>), Error> {
+fn hold(mut link: UnixSocketNodeLink, mut acquire: Acquire) -> Result<(Lease, Option<u64>), Error> {
     let mut claim_link = link.another();
     let mut owner = None;
     let token = loop {
         match turn_acquire(&mut acquire, &mut link, &mut claim_link)? {
             Some(Event::Leased(id)) => {
+                let ttl = acquire.keep_alive().expect("a lease was granted").ttl();
                 owner = Some(RevokeLeaseOnDrop { id, ttl, link: Some(link.another()) });
             }
             Some(Event::Lapsed) => owner = None,

@@ -5,10 +5,14 @@ use std::time::Duration;
 use distdb_protocol::client::Error;
 use distdb_protocol::client::driver::run_blocking;
 use distdb_protocol::client::once::Run;
+use distdb_protocol::ops::reply::{Get, ReplyLine};
+use distdb_protocol::ops::request::{Call, Request};
 
 use crate::blocking::driver::BlockingDriver;
-use crate::blocking::{Client, Lease, LockGuard};
+use crate::blocking::{Client, Lease, LockGuard, lease};
 use crate::once::{Once, once_methods, run_if_due};
+use crate::raw::{Clock, Deadline};
+use crate::shared_methods::lock;
 
 once_methods!(BlockingDriver, run_blocking, ;);
 
@@ -17,4 +21,14 @@ impl OnceGuard {
     pub fn wait_lost(&self, timeout: Duration) -> Option<Error> {
         self.lock.wait_lost(timeout)
     }
+}
+
+fn read_record(
+    client: &Client,
+    request: Request,
+    timeout: Duration,
+) -> Result<ReplyLine<Get>, Error> {
+    let mut link = lock(&client.link);
+    let attempts = link.lasting_attempts(Call::new(request), Deadline::after(timeout));
+    Ok(link.run(attempts)?.0)
 }

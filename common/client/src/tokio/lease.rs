@@ -247,8 +247,13 @@ pub(super) async fn grant(client: &Client, ttl: Duration) -> Result<Lease, Error
     Lease::adopt(client, granted.lease, Duration::from_millis(granted.ttl_ms), sent).await
 }
 
-pub(super) async fn acquire(client: &Client, lock: &Lock) -> Result<LockGuard, Error> {
-    let (lease, token) = hold(client, lock.acquire(&client.pool.config, client.policy)?).await?;
+/// Returns the state machine for [`hold_lock`]. The limit on the wait for `lock` counts from now.
+pub(super) fn prepare(client: &Client, lock: &Lock) -> Result<Acquire, Error> {
+    lock.acquire(&client.pool.config, client.policy)
+}
+
+pub(super) async fn hold_lock(client: &Client, acquire: Acquire) -> Result<LockGuard, Error> {
+    let (lease, token) = hold(client, acquire).await?;
     let token = token.expect("a lock was wanted");
     Ok(LockGuard { lease, token, client: client.fenced(Fences::of_token(token)) })
 }

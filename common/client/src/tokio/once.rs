@@ -4,10 +4,13 @@ use std::time::Duration;
 
 use distdb_protocol::client::Error;
 use distdb_protocol::client::once::Run;
+use distdb_protocol::ops::reply::{Get, ReplyLine};
+use distdb_protocol::ops::request::{Call, Request};
 
 use crate::once::{Once, once_methods, run_if_due};
+use crate::raw::Clock;
 use crate::tokio::driver::TokioDriver;
-use crate::tokio::{Client, Lease, LockGuard};
+use crate::tokio::{Client, Lease, LockGuard, lease};
 
 once_methods!(TokioDriver, std::convert::identity, async; .await);
 
@@ -16,4 +19,12 @@ impl OnceGuard {
     pub async fn lost(&self) -> Error {
         self.lock.lost().await
     }
+}
+
+async fn read_record(
+    client: &Client,
+    request: Request,
+    timeout: Duration,
+) -> Result<ReplyLine<Get>, Error> {
+    Ok(client.pool.run(Call::new(request), client.with_timeout(timeout).policy).await?.0)
 }

@@ -181,7 +181,7 @@ impl Acquire {
     pub fn on_grant(&mut self, now: Time, outcome: Result<Lease, Error>) -> Result<(), Error> {
         let granted = match outcome {
             Ok(granted) => granted,
-            Err(error) => return self.on_grant_failed(now, error),
+            Err(error) => return self.on_request_failed(now, error),
         };
         self.outlasts_outages = self.lock.is_some();
         self.keep_alive = Some(KeepAlive::new(self.grant_at, &granted, self.policy));
@@ -190,6 +190,21 @@ impl Acquire {
         });
         self.reconnects = 0;
         self.steps.extend([Step::Follow, Step::Event(Event::Leased(granted.lease))]);
+        Ok(())
+    }
+
+    /// Returns the timeout of a request that precedes the claim, if it is sent at `now`.
+    pub fn request_timeout(&self, now: Time) -> Duration {
+        lease_timeout(now, self.give_up_at, self.policy)
+    }
+
+    /// Handles the failure of a request that precedes the claim. Returns the error unless it shows
+    /// an outage that must be waited out; a lease is then requested after a pause.
+    pub(super) fn on_request_failed(&mut self, now: Time, error: Error) -> Result<(), Error> {
+        if !self.outlasts_outages {
+            return Err(error);
+        }
+        self.grant_at = now + pause_before_lease(now, error, self.give_up_at, self.policy)?;
         Ok(())
     }
 
@@ -254,15 +269,7 @@ impl Acquire {
         // on. The earliest of them never overestimates the time that is left.
         self.grant_at = now;
         let request = Request::LeaseGrant(LeaseGrant::new(millis(self.ttl)));
-        Step::Grant(Box::new(request), lease_timeout(now, self.give_up_at, self.policy))
-    }
-
-    fn on_grant_failed(&mut self, now: Time, error: Error) -> Result<(), Error> {
-        if !self.outlasts_outages {
-            return Err(error);
-        }
-        self.grant_at = now + pause_before_lease(now, error, self.give_up_at, self.policy)?;
-        Ok(())
+        Step::Grant(Box::new(request), self.request_timeout(now))
     }
 }
 

@@ -4,6 +4,9 @@
 //! time of a period. The key `once/NAME` names the last period with a successful run, and
 //! `once/NAME/tried` the last period with any run. Each write carries the lock's fencing token, so
 //! it fails if another process has acquired the lock since.
+//!
+//! Most calls find the job done. So a caller reads `once/NAME` before it takes the lock, and such a
+//! call writes nothing. Every other call decides again under the lock.
 
 mod period;
 
@@ -12,6 +15,7 @@ use std::time::{Duration, SystemTime};
 use humantime::{format_rfc3339_millis, parse_rfc3339};
 use serde::de::IgnoredAny;
 
+use crate::client::acquire::Acquire;
 use crate::client::driver::{Driver, call, value_of};
 use crate::client::once::period::LastRunPeriods;
 use crate::client::{Error, name};
@@ -19,8 +23,9 @@ use crate::key::Key;
 use crate::ops::compare::Conditions;
 use crate::ops::failure::Failure;
 use crate::ops::keys::Put;
-use crate::ops::reply::Get;
+use crate::ops::reply::{Get, ReplyLine};
 use crate::ops::request::Request;
+use crate::time::Time;
 use crate::value::Value;
 
 /// The longest period. The limit keeps additions to a clock from overflowing.
@@ -79,6 +84,32 @@ impl Once {
         Ok(Self { done_key, tried_key, period, called })
     }
 
+    /// Returns the linearizable read to send before the lock is requested. It must bypass the
+    /// client's session, and have the timeout of [`Acquire::request_timeout`].
+    pub fn record_request(&self) -> Request {
+        Request::get(self.done_key.clone(), None)
+    }
+
+    /// Handles the outcome of [`Self::record_request`]. Returns the record if the job has succeeded
+    /// in this period. After `None`, run `acquire`, and then [`Self::decide`].
+    ///
+    /// A failed read counts as a failed request of `acquire`, whose clock shows `now`. So an outage
+    /// is waited out for as long as the wait for the lock allows.
+    pub fn done_before_lock(
+        &self,
+        read: Result<ReplyLine<Get>, Error>,
+        acquire: &mut Acquire,
+        now: Time,
+    ) -> Result<Option<String>, Error> {
+        let done = match read {
+            Ok(reply) => record_in(reply.result.expect("a success has a result"))?,
+            Err(error) => return acquire.on_request_failed(now, error).map(|()| None),
+        };
+        let last = LastRunPeriods { done: period_start_in(&done), tried: None };
+        let is_done = last.due(self.period, self.called, self.called).is_none();
+        Ok(is_done.then(|| text_of(&done)))
+    }
+
     /// Decides whether the job must run. `now` is when `holder` got the job's lock.
     pub async fn decide(
         self,
@@ -90,7 +121,7 @@ impl Once {
         let tried = read(driver, &self.tried_key).await?;
         let last = LastRunPeriods { done: period_start_in(&done), tried: period_start_in(&tried) };
         let Some(start) = last.due(self.period, self.called, now) else {
-            return Ok(Decision::Done(String::from_utf8_lossy(done.as_bytes()).into_owned()));
+            return Ok(Decision::Done(text_of(&done)));
         };
         let start = format!("{} ", format_rfc3339_millis(start));
         let record = [start.as_bytes(), holder.name.as_bytes()].concat();
@@ -119,14 +150,21 @@ impl Holder {
     }
 }
 
-/// Returns the value of `key`, which is empty if the key is missing.
 async fn read(driver: &mut impl Driver, key: &Key) -> Result<Value, Error> {
-    let read: Get = call(driver, Request::get(key.clone(), None)).await?;
+    record_in(call(driver, Request::get(key.clone(), None)).await?)
+}
+
+/// Returns the value that was read, which is empty if the key is missing.
+fn record_in(read: Get) -> Result<Value, Error> {
     read.item.map_or(Ok(Value::default()), value_of)
 }
 
+fn text_of(record: &Value) -> String {
+    String::from_utf8_lossy(record.as_bytes()).into_owned()
+}
+
 fn period_start_in(record: &Value) -> Option<SystemTime> {
-    parse_rfc3339(String::from_utf8_lossy(record.as_bytes()).split(' ').next()?).ok()
+    parse_rfc3339(text_of(record).split(' ').next()?).ok()
 }
 
 #[cfg(test)]

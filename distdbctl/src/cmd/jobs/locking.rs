@@ -94,7 +94,7 @@ pub(crate) fn hold(
         stdin = Some(HoldingStdin::new()?);
         inherited::close_kept();
     }
-    let mut held = match get(globals, &spec, claim, None, output)? {
+    let mut held = match get(LockRequest::new(globals, &spec, claim, None)?, output)? {
         Ok(held) => held,
         Err(exit) => return Ok(exit),
     };
@@ -116,25 +116,44 @@ pub(crate) fn refuse_dashes_without_command() -> Result<(), CliError> {
     Ok(())
 }
 
-/// Acquires the lock, waiting as the flags in `claim` allow. Returns `Ok(Err(exit_code))` if
-/// another client still holds it, or a signal has interrupted the wait.
-///
-/// `hung_after` limits a wait for which `claim` has no limit. A holder that outlasts it counts as
-/// hung, which is a failure, whatever exit code the user has chosen for a busy lock.
-pub(crate) fn get(
-    globals: &GlobalFlags,
-    spec: &LockSpec,
-    claim: &flags::LockClaimFlags,
+/// A request for a lock that is not sent yet. The limit on its wait is already running.
+pub(crate) struct LockRequest<'a> {
+    pub(crate) client: CliNodeClient,
+    pub(crate) acquire: Acquire,
+    spec: &'a LockSpec,
+    claim: &'a flags::LockClaimFlags,
     hung_after: Option<Duration>,
+}
+
+impl<'a> LockRequest<'a> {
+    /// Prepares to wait for the lock as the flags in `claim` allow.
+    ///
+    /// `hung_after` limits a wait for which `claim` has no limit. A holder that outlasts it counts
+    /// as hung, which is a failure, whatever exit code the user has chosen for a busy lock.
+    pub(crate) fn new(
+        globals: &GlobalFlags,
+        spec: &'a LockSpec,
+        claim: &'a flags::LockClaimFlags,
+        hung_after: Option<Duration>,
+    ) -> Result<Self, CliError> {
+        let wait = claim.wait_max();
+        let hung_after = hung_after.filter(|_| wait.is_none());
+        let client = CliNodeClient::lasting(globals)?;
+        let limit = wait.or(hung_after);
+        let now = Clock::Boot.now();
+        let acquire = Acquire::lock(now, spec.clone(), claim.ttl, limit, client.policy());
+        Ok(Self { client, acquire: acquire.failing_early_without(wait), spec, claim, hung_after })
+    }
+}
+
+/// Acquires the lock. Returns `Ok(Err(exit_code))` if another client still holds it at the end of
+/// the wait, or a signal has interrupted the wait.
+pub(crate) fn get(
+    request: LockRequest<'_>,
     output: &mut CliOutputStreams,
 ) -> Result<Result<AcquiredLock, CliExitCode>, CliError> {
-    let wait = claim.nonblock.then_some(Duration::ZERO).or(claim.wait);
-    let hung_after = hung_after.filter(|_| wait.is_none());
-    let client = CliNodeClient::lasting(globals)?;
-    let limit = wait.or(hung_after);
-    let acquire = Acquire::lock(Clock::Boot.now(), spec.clone(), claim.ttl, limit, client.policy());
-    let acquire = acquire.failing_early_without(wait);
-    let is_watched = wait != Some(Duration::ZERO) && output.has_spectator();
+    let LockRequest { client, acquire, spec, claim, hung_after } = request;
+    let is_watched = claim.wait_max() != Some(Duration::ZERO) && output.has_spectator();
     let mut pending = PendingLock::new(client, acquire, is_watched.then(|| spec.name.clone()));
     let mut signals = None;
     let outcome = wait_for_lock(&mut pending, &mut signals, output);

@@ -4,6 +4,7 @@ use std::ffi::OsString;
 use std::time::{Duration, SystemTime};
 
 use clap::Args as ClapArgs;
+use distdb_client::raw::Clock;
 use distdb_protocol::client::driver::run_blocking;
 use distdb_protocol::client::lock::LockSpec;
 use distdb_protocol::client::once::{self, Decision, Holder, Once};
@@ -11,7 +12,8 @@ use distdb_protocol::ops::locks::Sharing;
 
 use crate::cmd::jobs::locking::flags::LockClaimFlags;
 use crate::cmd::jobs::locking::supervised_child::ChildOutcome;
-use crate::cmd::jobs::locking::{self, AcquiredLock};
+use crate::cmd::jobs::locking::{self, AcquiredLock, LockRequest};
+use crate::connect::client::Deadline;
 use crate::error::CliError;
 use crate::error::exit::CliExitCode;
 use crate::files::inherited;
@@ -56,7 +58,13 @@ pub(crate) fn once(
     let spec =
         LockSpec { name: name.clone(), sharing: Sharing::Exclusive, value, is_election: false };
     let hung_after = per.map(|per| per.max(WAIT_MIN));
-    let mut held = match locking::get(globals, &spec, &once.claim, hung_after, output)? {
+    let mut request = LockRequest::new(globals, &spec, &once.claim, hung_after)?;
+    if let Some(call) = &call
+        && let Some(record) = done_before_lock(call, &mut request)?
+    {
+        return Ok(skip(once, &record, output));
+    }
+    let mut held = match locking::get(request, output)? {
         Ok(held) => held,
         Err(exit) => return Ok(exit),
     };
@@ -67,6 +75,21 @@ pub(crate) fn once(
     let ending = ending.map(|ending| ending.failing_if_interrupted(held.signals));
     held.release(matches!(ending, Ok(ChildOutcome::Lost(_))), output);
     ending?.exit(&name)
+}
+
+fn done_before_lock(call: &Once, lock: &mut LockRequest<'_>) -> Result<Option<String>, CliError> {
+    let deadline = Deadline::after(lock.acquire.request_timeout(Clock::Boot.now()));
+    let read = lock.client.call_until(&call.record_request(), deadline).map_err(Into::into);
+    Ok(call.done_before_lock(read, &mut lock.acquire, Clock::Boot.now())?)
+}
+
+/// Reports a job that is done, as `record` says, and returns the exit code for that.
+fn skip(once: &OnceArgs, record: &str, output: &CliOutputStreams) -> CliExitCode {
+    // Stay silent in scripts: cron would mail this from every machine that skips the job.
+    if output.has_spectator() || output.is_verbose() {
+        output.note(&format!("{} has already run in this period: {record}", once.name));
+    }
+    CliExitCode::of_code(Some(once.claim.conflict_exit_code.into()))
 }
 
 fn run_if_due(
@@ -83,14 +106,7 @@ fn run_if_due(
     ))?;
     let run = match decision {
         Decision::Due(run) => run,
-        Decision::Done(record) => {
-            // Stay silent in scripts: cron would mail this from every machine that skips the job.
-            if output.has_spectator() || output.is_verbose() {
-                output.note(&format!("{} has already run in this period: {record}", once.name));
-            }
-            let code = once.claim.conflict_exit_code.into();
-            return Ok(ChildOutcome::Ended(CliExitCode::of_code(Some(code))));
-        }
+        Decision::Done(record) => return Ok(ChildOutcome::Ended(skip(once, &record, output))),
     };
     held.held_lease.freshen()?;
     if let Some(signal) = held.signals.ending() {

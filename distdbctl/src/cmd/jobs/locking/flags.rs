@@ -22,3 +22,10 @@ pub(crate) struct LockClaimFlags {
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = ttl)]
     pub(crate) ttl: Duration,
 }
+
+impl LockClaimFlags {
+    /// Returns the user's limit on the wait for the lock, which is zero for `-n`.
+    pub(crate) fn wait_max(&self) -> Option<Duration> {
+        self.nonblock.then_some(Duration::ZERO).or(self.wait)
+    }
+}
