@@ -54,6 +54,8 @@ pub mod prefix;
 pub mod queue;
 pub mod retry;
 pub mod session;
+#[doc(hidden)] // Only for distdb's own clients.
+pub mod setting;
 #[cfg(test)]
 mod tests;
 #[doc(hidden)] // Only for distdb's own clients.

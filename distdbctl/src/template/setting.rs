@@ -9,9 +9,9 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use distdb_protocol::client::setting::{self, SpelledNumber, is_one_of};
 use minijinja::Value;
 
-use crate::formats::tree;
 use crate::template::python;
 
 thread_local! {
@@ -21,12 +21,9 @@ thread_local! {
     static TYPED: RefCell<BTreeSet<Arc<str>>> = RefCell::default();
 }
 
-/// The settings that are false in a condition, apart from booleans, numbers and the empty one.
-const EMPTY_WORDS: &str = "null ~ [] {}";
-
 /// Converts a setting into a string whose origin the other functions of this module recognize.
 pub(super) fn of(text: &str) -> Value {
-    if spelled_number(text).is_none() && !is_one_of(EMPTY_WORDS, text) {
+    if text.trim().is_empty() || setting::flag(text).is_none() {
         return text.into();
     }
     TYPED.with_borrow_mut(|typed| {
@@ -72,8 +69,7 @@ pub(super) fn are_equivalent(left: &Value, right: &Value) -> bool {
 
 /// Returns the truth of `value` in a condition.
 pub(super) fn is_true(value: &Value) -> bool {
-    let is_nonzero = |text| spelled_number(text).is_some_and(|number| number.is_true());
-    typed_text(value).map_or_else(|| value.is_true(), is_nonzero)
+    typed_text(value).and_then(setting::flag).unwrap_or_else(|| value.is_true())
 }
 
 /// Whether `value` is the setting `no` or `off`. Many programs take these words as a choice, as in
@@ -92,24 +88,16 @@ pub(super) fn or(left: Value, right: Value) -> Value {
     }
 }
 
-/// Parses a number or a boolean as TOML and YAML spell it, with any white space around it, such as
-/// a final newline. Digits with a leading zero are decimal, as for the filter `int`.
+/// Returns the number that `text` stands for as a setting.
 pub(super) fn spelled_number(text: &str) -> Option<Value> {
-    if is_one_of("true yes on false no off", text) {
-        return Some(u8::from(is_one_of("true yes on", text)).into());
-    }
-    let literal = tree::json::literal(text.trim());
-    let digits = literal.as_deref().unwrap_or(text.trim());
-    let float = || digits.parse::<f64>().ok().filter(|float| float.is_finite()).map(Value::from);
-    digits.parse::<i128>().ok().map(Value::from).or_else(float)
+    setting::number(text).map(|number| match number {
+        SpelledNumber::Integer(integer) => integer.into(),
+        SpelledNumber::Float(float) => float.into(),
+    })
 }
 
 fn typed_text(value: &Value) -> Option<&str> {
     let is_entry = |text: &str, entry: &Arc<str>| std::ptr::eq(&**entry, text);
     let text = value.as_str()?;
     TYPED.with_borrow(|typed| is_entry(text, typed.get(text)?).then_some(text))
-}
-
-fn is_one_of(words: &str, text: &str) -> bool {
-    words.split(' ').any(|word| word.eq_ignore_ascii_case(text.trim()))
 }

@@ -1,7 +1,7 @@
 //! Parses JSON into a tree, and converts the unquoted scalars of TOML and YAML to JSON literals.
 
+use distdb_protocol::client::setting::json_number;
 use serde::Deserialize;
-use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
 
 use crate::formats::json_nesting::JsonNesting;
@@ -34,41 +34,13 @@ pub(crate) fn literal(bare: &str) -> Option<String> {
     match bare {
         _ if is_null(bare) => Some("null".to_owned()),
         "true" | "True" | "TRUE" | "false" | "False" | "FALSE" => Some(bare.to_ascii_lowercase()),
-        _ => number(bare),
+        _ => json_number(bare),
     }
 }
 
 /// Whether an unquoted scalar is one of the spellings of null in JSON or YAML.
 pub(crate) fn is_null(bare: &str) -> bool {
     matches!(bare, "" | "~" | "null" | "Null" | "NULL")
-}
-
-fn number(bare: &str) -> Option<String> {
-    let sign = if bare.starts_with('-') { "-" } else { "" };
-    let body = bare.strip_prefix(['+', '-']).unwrap_or(bare);
-    let is_digit = |c: char| c.is_ascii_digit();
-    if !body.strip_prefix('.').unwrap_or(body).starts_with(is_digit) {
-        return None;
-    }
-    for (mark, radix) in [("0x", 16), ("0o", 8), ("0b", 2)] {
-        if let Some(digits) = body.strip_prefix(mark).filter(|digits| !digits.contains('+')) {
-            let number = u64::from_str_radix(&digits.replace('_', ""), radix);
-            return number.ok().map(|number| format!("{sign}{number}"));
-        }
-    }
-    // An underscore must be between digits. Neither TOML nor YAML reads `2_e4` as a number.
-    let is_stray =
-        |pair: &[u8]| matches!(pair, [b'_', byte] | [byte, b'_'] if !byte.is_ascii_digit());
-    if body.as_bytes().windows(2).any(is_stray) {
-        return None;
-    }
-    let body = body.replace('_', "");
-    let text = match body.split_once('.') {
-        Some(("", fraction)) => format!("{sign}0.{fraction}"),
-        Some((whole, rest)) if !rest.starts_with(is_digit) => format!("{sign}{whole}.0{rest}"),
-        Some(_) | None => format!("{sign}{body}"),
-    };
-    serde_json::from_str::<IgnoredAny>(&text).is_ok().then_some(text)
 }
 
 fn tree(value: &RawValue, lines: &LineIndex<'_>) -> Result<ConfigTreeNode, ConfigTreeParseError> {
