@@ -52,6 +52,40 @@ fn a_follower_has_the_entries_that_a_list_has() -> TestResult {
 }
 
 #[test]
+fn a_follower_reads_settings_or_gives_their_defaults() -> TestResult {
+    let cluster = LocalCluster::start(1, Mode::Raft);
+    let client = connect(&cluster, 0)?;
+    for (key, value) in [("p/flag", "Off\n"), ("p/number", "1e3"), ("p/json", "[1, 2]")] {
+        client.put(key, value)?;
+    }
+    let settings = client.follow("p/")?;
+    assert!(!settings.flag("p/flag", true));
+    assert!(settings.flag("p/json", true));
+    assert_eq!(settings.number("p/number", 7_u32), 1_000);
+    assert_eq!(settings.number("p/number", 7_u8), 7);
+    assert_eq!(settings.json("p/json", Vec::<u8>::new()), [1, 2]);
+    assert_eq!(settings.text("p/number", "default"), "1e3");
+    assert_eq!(settings.text("p/missing", "default"), "default");
+    Ok(())
+}
+
+#[test]
+fn a_follower_that_does_not_wait_loads_when_its_node_appears() -> TestResult {
+    let cluster = LocalCluster::start(1, Mode::Raft);
+    connect(&cluster, 0)?.put("p/flag", "on")?;
+    let link = cluster.socket(0).with_extension("link");
+    let options = distdb_client::Follow::prefix("p/").wait(Duration::ZERO);
+    let mut follower = Client::new(Config::from(&link).timeout(LONG)).follow(options)?;
+    assert!(follower.is_empty() && !follower.is_current());
+    std::os::unix::fs::symlink(cluster.socket(0), &link)?;
+    while !follower.is_current() {
+        assert!(follower.wait_changed(LONG));
+    }
+    assert!(follower.flag("p/flag", false));
+    Ok(())
+}
+
+#[test]
 fn what_cant_be_followed_or_registered_is_refused() -> TestResult {
     let cluster = LocalCluster::start(1, Mode::Raft);
     let client = connect(&cluster, 0)?;

@@ -42,6 +42,7 @@ pub struct Config {
     pub(crate) first_node: Option<Arc<str>>,
     pub(crate) has_session: bool,
     has_frames: bool,
+    pub(crate) on_connection: fn(&Path, Option<&Error>),
 }
 
 impl Config {
@@ -59,6 +60,7 @@ impl Config {
             first_node: None,
             has_session: false,
             has_frames: false,
+            on_connection: |_, _| {},
         }
     }
 
@@ -169,6 +171,14 @@ impl Config {
         Self { has_frames: true, ..self }
     }
 
+    /// Sets a function that is called with the socket of each new connection. It also gets an error
+    /// if connecting has failed, or if the tokio client finds its shared connection closed.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn on_connection(self, on_connection: fn(&Path, Option<&Error>)) -> Self {
+        Self { on_connection, ..self }
+    }
+
     /// Encodes a request for sending: as a JSON line, or as a binary frame if [`Config::frames`] is
     /// set. Once a node has received a binary frame, it may answer in that format too.
     #[doc(hidden)]
@@ -212,7 +222,9 @@ impl Transport for UnixSocketTransport {
 
     fn open(&self, socket: &Path, deadline: Instant) -> Result<Connection, Error> {
         let stream = raw::open(socket, self.0.daemon_user.as_deref(), deadline);
-        let stream = stream.map_err(|error| error.into_error(socket))?;
+        let stream = stream.map_err(|error| error.into_error(socket));
+        (self.0.on_connection)(socket, stream.as_ref().err());
+        let stream = stream?;
         self.0.has_connected.store(true, Ordering::Relaxed);
         Ok(Connection::new(stream, socket))
     }

@@ -1,7 +1,7 @@
 //! The parts of followers that the blocking and the tokio client share.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use distdb_protocol::client::follow::{self, Event};
 use distdb_protocol::client::watch::{PROGRESS, SILENCE_MAX};
@@ -13,7 +13,7 @@ use distdb_protocol::ops::reply::Item;
 use distdb_protocol::time::Time;
 
 use crate::key_value::{Entry, invalid, to_prefix};
-use crate::raw::Clock;
+use crate::raw::{Clock, Deadline};
 
 /// A copy that has had no update for this long is not current. A silent node is reported sooner, so
 /// this detects that the process was paused, or that its runtime has stopped.
@@ -42,12 +42,13 @@ pub struct Snapshot {
 pub struct Follow {
     prefix: String,
     accepts_part: bool,
+    wait: Option<Duration>,
 }
 
 impl Follow {
     /// Selects all keys that begin with `prefix`.
     pub fn prefix(prefix: &str) -> Self {
-        Self { prefix: prefix.to_owned(), accepts_part: false }
+        Self { prefix: prefix.to_owned(), accepts_part: false, wait: None }
     }
 
     /// Follows the keys that the user may read, instead of failing if others are forbidden.
@@ -55,9 +56,27 @@ impl Follow {
         Self { accepts_part: true, ..self }
     }
 
+    /// Limits the wait for the keys to `wait`, which may be zero, so that a service can start while
+    /// its node is down.
+    ///
+    /// If the keys are not loaded in time, `follow` returns a follower that is empty and not
+    /// [current](crate::Follower::is_current), and loads them when it can. If the node refuses them
+    /// only after that time, [`Follower::check`](crate::Follower::check) has the reason.
+    pub fn wait(self, wait: Duration) -> Self {
+        Self { wait: Some(wait), ..self }
+    }
+
+    /// Returns when `follow` stops waiting for the keys, if it begins now.
+    pub(crate) fn deadline(&self) -> Option<Instant> {
+        self.wait.map(|wait| Deadline::after(wait).node)
+    }
+
     pub(crate) fn into_machine(self, policy: Policy) -> Result<follow::Follow, Error> {
         let machine = follow::Follow::new(Clock::Monotonic.now(), to_prefix(&self.prefix)?, policy);
-        Ok(machine.failing_at_start(self.accepts_part))
+        Ok(match self.wait {
+            Some(_) => machine.failing_if_refused(self.accepts_part),
+            None => machine.failing_at_start(self.accepts_part),
+        })
     }
 }
 
@@ -68,7 +87,7 @@ impl<S: AsRef<str>> From<S> for Follow {
 }
 
 /// The copy that a follower's clones read, and that its thread or task updates.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Clone)]
 pub(crate) struct FollowedKeys {
     pub(crate) items: BTreeMap<Key, Item>,
     pub(crate) revision: u64,
@@ -78,7 +97,7 @@ pub(crate) struct FollowedKeys {
     is_loaded: bool,
     /// Whether the copy was current after the last event.
     was_current: bool,
-    /// Whether the copy is current, or else why not. `None` until that is known of a loaded copy.
+    /// Whether the copy is current, or else why not. `None` while that is not known.
     status: Option<Result<(), Error>>,
     /// The time of the last event, by [`Clock::Boot`].
     updated_at: Time,
@@ -93,7 +112,9 @@ impl FollowedKeys {
         match event {
             Event::Loaded(update) | Event::Advanced(update) => {
                 has_changed |= !update.changes.is_empty();
-                self.is_loaded = true;
+                if !std::mem::replace(&mut self.is_loaded, true) {
+                    self.status = None;
+                }
                 self.revision = update.revision;
                 for (key, item) in update.changes {
                     match item {
@@ -108,7 +129,7 @@ impl FollowedKeys {
                 self.status = Some(Err(error));
             }
             Event::Current => self.status = Some(Ok(())),
-            Event::Outdated(error) => self.status = self.is_loaded.then_some(Err(error)),
+            Event::Outdated(error) => self.status = Some(Err(error)),
         }
         let is_current = matches!(self.status, Some(Ok(())));
         has_changed |= std::mem::replace(&mut self.was_current, is_current) != is_current;
@@ -118,14 +139,25 @@ impl FollowedKeys {
 
     /// Returns whether the keys are loaded, and it is known whether they are current.
     pub(crate) fn has_started(&self) -> bool {
-        self.status.is_some()
+        self.is_loaded && self.status.is_some()
+    }
+
+    /// Returns a duplicate that is not current, and prepares the new `machine` to update it.
+    #[cfg(feature = "tokio")]
+    pub(crate) fn duplicate_for(&self, machine: &mut follow::Follow) -> Self {
+        if self.is_loaded {
+            machine.adopt_copy(self.items.values().cloned().collect(), self.revision);
+        }
+        let generation = self.generation + u64::from(self.was_current);
+        Self { generation, was_current: false, status: None, ..self.clone() }
     }
 
     pub(crate) fn check(&self) -> Result<(), Error> {
         match &self.status {
             Some(Err(error)) => Err(error.clone()),
             Some(Ok(())) if Clock::Boot.now().since(self.updated_at) < UPDATE_GAP_MAX => Ok(()),
-            Some(Ok(())) | None => Err(invalid(ErrorCode::Timeout, "the copy gets no updates")),
+            Some(Ok(())) => Err(invalid(ErrorCode::Timeout, "the copy gets no updates")),
+            None => Err(invalid(ErrorCode::NotReady, "the keys are still being loaded")),
         }
     }
 }
@@ -138,6 +170,39 @@ macro_rules! read_methods {
         pub fn get(&self, key: &str) -> Option<crate::Entry> {
             let item = self.keys().items.get(key).cloned();
             item.map(crate::Entry::of)
+        }
+
+        /// Returns the value of `key` as text, or `default` if the key is missing or not UTF-8.
+        pub fn text(&self, key: &str, default: &str) -> String {
+            self.setting(key, |text| Some(text.to_owned())).unwrap_or_else(|| default.to_owned())
+        }
+
+        /// Returns the value of `key` as a boolean, with the spellings of `distdbctl render --jinja`.
+        ///
+        /// `true`, `yes`, `on` and all numbers except zero are true. `false`, `no`, `off`, zero,
+        /// `null`, `~`, `[]`, `{}` and the empty value are false. Letter case and white space around
+        /// the value don't matter. Returns `default` if the key is missing, or has another value.
+        pub fn flag(&self, key: &str, default: bool) -> bool {
+            self.setting(key, distdb_protocol::client::setting::flag).unwrap_or(default)
+        }
+
+        /// Returns the value of `key` as a number, such as a `u32` or an `f64`.
+        ///
+        /// The spellings are those of `distdbctl render --jinja`, such as `1_000`, `0x10`, `2.5e3`,
+        /// and `on` for 1. Returns `default` if the key is missing, or `T` can't hold its value.
+        pub fn number<T: std::str::FromStr>(&self, key: &str, default: T) -> T {
+            let number = self.setting(key, distdb_protocol::client::setting::number);
+            number.and_then(|number| number.to_string().parse().ok()).unwrap_or(default)
+        }
+
+        /// Parses the value of `key` as JSON. Returns `default` if the key is missing, or its value
+        /// is not the JSON of a `T`.
+        pub fn json<T: serde::de::DeserializeOwned>(&self, key: &str, default: T) -> T {
+            self.setting(key, distdb_protocol::client::setting::json).unwrap_or(default)
+        }
+
+        fn setting<T>(&self, key: &str, parse: impl FnOnce(&str) -> Option<T>) -> Option<T> {
+            parse(self.get(key)?.text()?)
         }
 
         /// Returns the number of keys.

@@ -147,8 +147,7 @@ impl Put {
     ///
     /// If any client repeats the write with the same `id` within 24 hours, it is not applied again.
     pub fn once(self, id: &str) -> Self {
-        let wrong = || invalid(ErrorCode::BadRequest, "an idempotency key has 1 to 256 bytes");
-        Self(self.0.and_then(|(put, _)| Ok((put, Some(OnceId::new(id.into()).ok_or_else(wrong)?)))))
+        Self(self.0.and_then(|(put, _)| Ok((put, Some(to_idempotency_key(id)?)))))
     }
 
     fn with(mut self, change: impl FnOnce(&mut keys::Put)) -> Self {
@@ -327,6 +326,11 @@ pub(crate) fn to_deleted_prefix(prefix: &str) -> Result<String, Error> {
 
 pub(crate) fn to_value(value: &[u8]) -> Result<Value, Error> {
     Value::try_from(value.to_vec()).map_err(|error| invalid(ErrorCode::TooLarge, error))
+}
+
+pub(crate) fn to_idempotency_key(id: &str) -> Result<OnceId, Error> {
+    let wrong = || invalid(ErrorCode::BadRequest, "an idempotency key has 1 to 256 bytes");
+    OnceId::new(id.into()).ok_or_else(wrong)
 }
 
 fn bad_key(error: &KeyError) -> Error {

@@ -38,7 +38,7 @@
 //! # fn example(client: &distdb_client::Client) -> Result<(), distdb_client::Error> {
 //! let flags = client.follow("flags/")?; // kept current in the background
 //! let registration = client.register("web", "192.0.2.1:80")?;
-//! let is_dark = flags.get("flags/theme").is_some_and(|entry| entry.value == b"dark");
+//! let is_dark = flags.flag("flags/dark", false); // also `text`, `number` and `json`
 //! registration.close()?; // or drop it
 //! # Ok(())
 //! # }

@@ -23,6 +23,7 @@ mod socket;
 pub use acquire::turn_acquire;
 pub use clock::{Clock, Deadline, poll_timeout};
 pub use connection::{Channel, Connection, ReceiveError};
+pub use distdb_protocol::client::setting;
 #[cfg(feature = "tokio")]
 pub(crate) use fence::parse_answer;
 pub use fence::{FencedLink, WriteFences, ended_job_address};

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use distdb_protocol::client::Error;
 use distdb_protocol::client::leased_key::service_key;
+use distdb_protocol::identity::{ClusterId, LeaseId};
 use distdb_protocol::key::Key;
 use distdb_protocol::ops::failure::ErrorCode;
 
@@ -22,12 +23,14 @@ pub struct Service {
     name: String,
     instance: Option<String>,
     pub(crate) ttl: Duration,
+    pub(crate) superseded: Vec<(Option<ClusterId>, LeaseId)>,
 }
 
 impl Service {
     /// Describes the service `name`.
     pub fn new(name: &str) -> Self {
-        Self { name: name.to_owned(), instance: None, ttl: Duration::from_secs(10) }
+        let ttl = Duration::from_secs(10);
+        Self { name: name.to_owned(), instance: None, ttl, superseded: Vec::new() }
     }
 
     /// Sets the last part of the key. The default is the node's name, so several instances on one
@@ -40,6 +43,12 @@ impl Service {
     /// minimum is 1 second.
     pub fn ttl(self, ttl: Duration) -> Self {
         Self { ttl, ..self }
+    }
+
+    /// Replaces an entry that has one of `leases` at once, and does not give it back at the end.
+    #[doc(hidden)]
+    pub fn superseding(self, leases: Vec<(Option<ClusterId>, LeaseId)>) -> Self {
+        Self { superseded: leases, ..self }
     }
 
     /// Checks the options, and returns the key of the entry. Calls `node_name` only if no instance

@@ -103,18 +103,29 @@ macro_rules! methods {
             Ok(self.request_result::<reply::Count>(request)$($await)*?.value)
         }
 
+        /// Like [`Self::incr`], with an idempotency key as for [`Put::once`](crate::Put::once). A
+        /// repeat adds nothing, and returns the first result.
+        pub $($async)? fn incr_once(&self, id: &str, key: &str, delta: i64) -> Result<i64, Error> {
+            let once = Some(crate::key_value::to_idempotency_key(id)?);
+            let key = crate::key_value::to_key(key)?;
+            let call = Call { once, ..Call::new(Request::Incr(Incr { delta, ..Incr::new(key) })) };
+            let (reply, _) = self.request::<reply::Count>(call)$($await)*?;
+            Ok(crate::shared_methods::result(reply).value)
+        }
+
         /// Executes a transaction atomically.
         ///
         /// A condition that does not hold is not an error: check
         /// [`TxnResult::succeeded`](crate::TxnResult::succeeded).
         pub $($async)? fn txn(&self, txn: crate::Txn) -> Result<crate::TxnResult, Error> {
-            let (sent, request, deleted_prefixes) = txn.into_request()?;
+            let (sent, call, deleted_prefixes) = txn.into_call()?;
+            let request = call.request.clone();
             for prefix in &deleted_prefixes {
                 self.refuse_ambiguous(prefix)$($await)*?;
             }
             let deleted_ranges = distdb_protocol::client::txn::deleted_ranges(&request);
             self.refuse_other_modes(&deleted_ranges)$($await)*?;
-            let (_, line) = self.request::<IgnoredAny>(Call::new(request.clone()))$($await)*?;
+            let (_, line) = self.request::<IgnoredAny>(call)$($await)*?;
             crate::TxnResult::of(&sent, &request, &line)
         }
 

@@ -38,13 +38,14 @@ pub use queue::{Queue, QueueItem};
 pub use register::Registration;
 pub use streams::{Observer, Watcher};
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use distdb_protocol::client::observe::Observe;
 use distdb_protocol::client::retry::Awaits;
 use distdb_protocol::client::watch::{self, Watches};
 use distdb_protocol::client::{Error, Policy};
+use distdb_protocol::identity::ClusterId;
 use distdb_protocol::ops::failure::ErrorCode;
 use distdb_protocol::ops::keys::{Delete, Incr, Selection};
 use distdb_protocol::ops::locks;
@@ -78,6 +79,8 @@ pub struct Client {
     /// The enclosing `with` blocks of a Python program, the outermost first.
     blocks: Vec<Arc<BlockFence>>,
     queue_places: queue::QueuePlaces,
+    /// The cluster that [`Client::remember_cluster`] has found.
+    cluster: Arc<OnceLock<ClusterId>>,
 }
 
 impl Client {
@@ -103,6 +106,7 @@ impl Client {
             fences: WriteFences::inherited(),
             blocks: Vec::new(),
             queue_places: queue::QueuePlaces::default(),
+            cluster: Arc::default(),
         }
     }
 

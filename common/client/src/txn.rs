@@ -8,13 +8,14 @@ use distdb_protocol::ops::compare::{Relation, Target};
 use distdb_protocol::ops::failure::{Applied, ErrorCode};
 use distdb_protocol::ops::keys::Incr;
 use distdb_protocol::ops::number::NumberError;
-use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::request::{Call, Request};
 use distdb_protocol::ops::scan::{DeleteRange, Page, Scan};
 use distdb_protocol::ops::span::Span;
 use distdb_protocol::ops::transaction::{Assign, Comparison, Step, StepDone, Transaction};
 
 use crate::key_value::{
-    Entry, Put, Written, invalid, to_deleted_prefix, to_key, to_prefix, to_value,
+    Entry, Put, Written, invalid, to_deleted_prefix, to_idempotency_key, to_key, to_prefix,
+    to_value,
 };
 
 /// A transaction: conditions, and two branches of operations of which one is applied atomically.
@@ -50,6 +51,7 @@ pub struct Txn {
     then: Vec<Op>,
     otherwise: Vec<Op>,
     requirements: TxnRequirements,
+    once: Option<String>,
 }
 
 impl Txn {
@@ -88,9 +90,17 @@ impl Txn {
         self
     }
 
-    /// Returns the request to send, and the [`Transaction`] that is needed to interpret its answer.
+    /// Sets an idempotency key, as [`Put::once`] does. A repeat returns the first result.
+    ///
+    /// Only the outermost transaction can have one.
+    pub fn once(self, id: &str) -> Self {
+        Self { once: Some(id.to_owned()), ..self }
+    }
+
+    /// Returns the call to send, and the [`Transaction`] that is needed to interpret its answer.
     /// Also returns the prefixes that it deletes.
-    pub(crate) fn into_request(self) -> Result<(Transaction, Request, Vec<String>), Error> {
+    pub(crate) fn into_call(self) -> Result<(Transaction, Call, Vec<String>), Error> {
+        let once = self.once.as_deref().map(to_idempotency_key).transpose()?;
         let (transaction, requirements) = self.build()?;
         let TxnRequirements { has_bounds, mut fences, deleted_prefixes } = requirements;
         fences.dedup();
@@ -99,7 +109,7 @@ impl Txn {
             return Err(invalid(ErrorCode::BadRequest, why));
         }
         let request = txn::request(&transaction, has_bounds, fences.pop())?;
-        Ok((transaction, request, deleted_prefixes))
+        Ok((transaction, Call { once, ..Call::new(request) }, deleted_prefixes))
     }
 
     fn build(self) -> Result<(Transaction, TxnRequirements), Error> {
@@ -338,6 +348,12 @@ impl Op {
 
 impl From<Txn> for Op {
     fn from(txn: Txn) -> Self {
+        if txn.once.is_some() {
+            return Self(Err(invalid(
+                ErrorCode::BadRequest,
+                "a nested txn does not accept `once`",
+            )));
+        }
         Self(txn.build().and_then(|(inner, requirements)| {
             inner.check()?;
             Ok((Step::Transact(inner), requirements))
@@ -397,7 +413,7 @@ pub enum OpResult {
 
 impl TxnResult {
     /// Parses `line`, the node's answer to a transaction. `sent` and `request` must come from
-    /// [`Txn::into_request`].
+    /// [`Txn::into_call`].
     pub(crate) fn of(sent: &Transaction, request: &Request, line: &[u8]) -> Result<Self, Error> {
         let done = txn::result(request, line).map_err(|error| {
             error.with_applied(if request.may_change() { Applied::Unknown } else { Applied::No })

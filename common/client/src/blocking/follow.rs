@@ -1,7 +1,7 @@
 //! Followers of the blocking client. A background thread keeps each copy current.
 
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use distdb_protocol::client::{Error, Machine};
 
@@ -16,7 +16,7 @@ impl Client {
     ///
     /// If the cluster has no majority, the call takes the [timeout](crate::Config::timeout). The
     /// copy then starts with the keys of the local node, and is not
-    /// [current](Follower::is_current).
+    /// [current](Follower::is_current). To start without any node, use [`Follow::wait`].
     ///
     /// # Errors
     ///
@@ -24,19 +24,23 @@ impl Client {
     /// fails if the user may read only a part of the prefix, unless it is [`Follow::partial`].
     pub fn follow(&self, prefix: impl Into<Follow>) -> Result<Follower, Error> {
         let mut link = self.another();
-        let mut machine = prefix.into().into_machine(link.policy())?;
+        let options = prefix.into();
+        let deadline = options.deadline();
+        let mut machine = options.into_machine(link.policy())?;
         let mut keys = FollowedKeys::default();
-        while !keys.has_started() {
-            keys.on_event(next_event(&mut link, &mut machine, None)?.expect("it has no deadline"));
+        while !keys.has_started() && deadline.is_none_or(|deadline| Instant::now() < deadline) {
+            if let Some(event) = next_event(&mut link, &mut machine, deadline)? {
+                keys.on_event(event);
+            }
         }
+        machine.stop_failing();
         let seen = keys.generation;
         let shared = Arc::new((Mutex::new(keys), Condvar::new()));
         let theirs = Arc::clone(&shared);
         let (stop, _) = background::spawn("distdb-follow", move |stop| {
             while !stop.has_arrived() {
                 let turn = link.turn(&mut machine, Clock::Monotonic);
-                let Some(event) = turn.expect("after the first load, it retries every error")
-                else {
+                let Some(event) = turn.expect("it retries every error") else {
                     let wake_at = machine.wake_at().map(|at| Clock::Monotonic.instant(at));
                     wait_for([link.as_fd(), Some(stop.as_fd())], wake_at);
                     continue;

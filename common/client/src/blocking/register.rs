@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use distdb_protocol::client::leased_key::{self, Goal, KeyWatch, LeasedKey, RenewalSchedule};
 use distdb_protocol::client::{Error, Machine, Patience};
+use distdb_protocol::identity::{ClusterId, LeaseId};
 use distdb_protocol::key::Key;
 use distdb_protocol::ops::request::{Call, Request};
 use distdb_protocol::ops::status::Hello;
@@ -56,6 +57,8 @@ struct RegistrationStatus {
     key: OnceLock<Key>,
     /// The error of the last update of the entry, if it has failed.
     failure: Mutex<Option<Error>>,
+    /// The lease of the entry, with its cluster.
+    lease: Mutex<Option<(Option<ClusterId>, LeaseId)>>,
 }
 
 impl Registration {
@@ -94,6 +97,12 @@ impl Registration {
     /// while another process has the key. The guard keeps trying.
     pub fn check(&self) -> Result<(), Error> {
         lock(&self.shared.failure).clone().map_or(Ok(()), Err)
+    }
+
+    /// Returns the lease that the entry had at its last update, with its cluster.
+    #[doc(hidden)]
+    pub fn lease(&self) -> Option<(Option<ClusterId>, LeaseId)> {
+        *lock(&self.shared.lease)
     }
 
     /// Removes the entry. If the request fails, the entry expires by itself.
@@ -139,8 +148,10 @@ impl EntryThread {
         })?;
         status.key.get_or_init(|| key.clone());
         let entry = LeasedKey::entry(Clock::Boot.now(), key.clone(), address, service.ttl);
+        let mut entry = LeasedKeyDriver::new(entry);
+        entry.superseded.clone_from(&service.superseded);
         Ok(Self {
-            entry: LeasedKeyDriver::new(entry),
+            entry,
             request_timeout: leased_key::request_timeout(config.timeout, service.ttl),
             renewals: RenewalSchedule::new(service.ttl / 3, &config.sockets()),
             watch: KeyWatch::new(Clock::Boot.now(), key, link.policy()),
@@ -162,6 +173,7 @@ impl EntryThread {
             let began = Clock::Boot.now();
             let outcome = self.update(Goal::Store);
             *lock(&self.status.failure) = outcome.clone().err();
+            *lock(&self.status.lease) = self.entry.machine.lease();
             let is_settled = match &outcome {
                 Ok(()) => self.entry.machine.was_put(),
                 Err(error) => start_deadline.remaining().is_zero() || !self.may_pass(error),

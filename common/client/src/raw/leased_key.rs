@@ -15,6 +15,8 @@ use crate::raw::lease_marker::LocalLeaseMarker;
 pub struct LeasedKeyDriver {
     /// The state of the key. Its times are those of [`Clock::Boot`].
     pub machine: LeasedKey,
+    /// The leases whose entries are replaced at once and for good, even though their owner runs.
+    pub superseded: Vec<(Option<ClusterId>, LeaseId)>,
     /// The lease that `marker` was made for.
     marked: Option<(Option<ClusterId>, LeaseId)>,
     marker: Option<LocalLeaseMarker>,
@@ -23,7 +25,7 @@ pub struct LeasedKeyDriver {
 impl LeasedKeyDriver {
     /// Creates a driver, which sends nothing yet.
     pub fn new(machine: LeasedKey) -> Self {
-        Self { machine, marked: None, marker: None }
+        Self { machine, superseded: Vec::new(), marked: None, marker: None }
     }
 
     /// Runs one update. `call` sends a request with retries, and returns the result in its reply.
@@ -32,7 +34,11 @@ impl LeasedKeyDriver {
         goal: Goal,
         mut call: impl FnMut(Request) -> Result<Json, Error>,
     ) -> Result<(), Error> {
-        let mut step = self.machine.begin(goal, &LocalLeaseMarker::is_shown);
+        let is_running = |cluster: Option<ClusterId>, lease: LeaseId| {
+            !self.superseded.contains(&(cluster, lease))
+                && LocalLeaseMarker::is_shown(cluster, lease)
+        };
+        let mut step = self.machine.begin(goal, &is_running);
         loop {
             let lease = self.machine.lease();
             if std::mem::replace(&mut self.marked, lease) != lease {
@@ -40,7 +46,7 @@ impl LeasedKeyDriver {
             }
             let Some(request) = step? else { return Ok(()) };
             let reply = call(request);
-            step = self.machine.on_reply(Clock::Boot.now(), reply, &LocalLeaseMarker::is_shown);
+            step = self.machine.on_reply(Clock::Boot.now(), reply, &is_running);
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use distdb_protocol::client::fence::{self, FenceDriver};
 use distdb_protocol::client::{Error, Policy};
@@ -14,6 +15,9 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 use crate::raw::{Deadline, WriteFences, parse_answer};
 use crate::tokio::Client;
 use crate::tokio::pool::ConnectionPool;
+
+/// How long to wait for a node to name its cluster, if the client can do without the answer.
+const CLUSTER_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// The lock or the item of a Python `with` block. It fences the writes of every client of its
 /// cluster, until it is lifted.
@@ -39,6 +43,11 @@ impl BlockFence {
         self.is_lifted.store(true, Ordering::Relaxed);
     }
 
+    /// Returns whether the block is still open, and `client` talks to its cluster.
+    pub async fn concerns(&self, client: &Client) -> Result<bool, Error> {
+        self.binds(client, Deadline::after(client.policy.timeout)).await
+    }
+
     async fn binds(&self, writer: &Client, deadline: Deadline) -> Result<bool, Error> {
         if self.is_lifted.load(Ordering::Relaxed) {
             return Ok(false);
@@ -46,16 +55,36 @@ impl BlockFence {
         if self.owner.pool.config.sockets() == writer.pool.config.sockets() {
             return Ok(true);
         }
-        if self.cluster.get().is_none() {
-            let cluster = fence::cluster_id(&mut self.owner.fence_driver(deadline)).await?;
-            self.cluster.get_or_init(|| cluster);
-        }
         let cluster = fence::cluster_id(&mut writer.fence_driver(deadline)).await?;
+        let remembered = self.owner.cluster.get().copied();
+        if remembered == Some(cluster) {
+            return Ok(true);
+        }
+        if self.cluster.get().is_none() {
+            // The owner's node may have moved to another cluster, so the remembered one counts only
+            // if that node does not answer.
+            let deadline = remembered.map_or(deadline, |_| Deadline::after(CLUSTER_WAIT_MAX));
+            let answer = fence::cluster_id(&mut self.owner.fence_driver(deadline)).await;
+            let own = answer.or_else(|error| remembered.ok_or(error))?;
+            self.cluster.get_or_init(|| own);
+        }
         Ok(self.cluster.get() == Some(&cluster))
     }
 }
 
 impl Client {
+    /// Asks the node for its cluster, unless this client knows it. If the node later fails, a
+    /// [`BlockFence`] of this client can then still tell which other clients it concerns.
+    #[doc(hidden)]
+    pub async fn remember_cluster(&self) {
+        let mut driver = self.fence_driver(Deadline::after(CLUSTER_WAIT_MAX));
+        if self.cluster.get().is_none()
+            && let Ok(cluster) = fence::cluster_id(&mut driver).await
+        {
+            self.cluster.get_or_init(|| cluster);
+        }
+    }
+
     /// Returns a clone of this client whose writes are also fenced by `fences`.
     pub(super) fn fenced(&self, fences: Fences) -> Self {
         Self { fences: self.fences.around(fences), ..self.clone() }

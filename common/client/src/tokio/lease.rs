@@ -97,8 +97,9 @@ impl Lease {
         hold(client, Acquire::granted(id, ttl, sent, client.policy)).await.map(|(lease, _)| lease)
     }
 
-    /// Stops renewing the lease without revoking it, because another request ends it.
-    pub(super) fn forget(mut self) {
+    /// Stops renewing the lease without revoking it. It expires, unless another request ends it.
+    #[doc(hidden)]
+    pub fn forget(mut self) {
         self.owner.is_revoked = true;
     }
 

@@ -220,6 +220,11 @@ impl ConnectionPool {
         if let Some(open) = connection.as_ref().filter(|current| current.is_open()) {
             return Ok((*at, Arc::clone(open)));
         }
+        if connection.take().is_some() {
+            let socket = &self.config.sockets()[*at];
+            let closed = raw::ReceiveError::Closed.error(socket, self.config.timeout);
+            (self.config.on_connection)(socket, Some(&closed));
+        }
         let opened = NodeLineReader::open(&self.config, at);
         let (lines, writer) = opened.inspect_err(|_| *at = (*at + 1) % count)?;
         Ok((*at, Arc::clone(connection.insert(Arc::new(RequestMultiplexer::spawn(lines, writer))))))

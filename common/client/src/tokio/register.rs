@@ -2,6 +2,7 @@
 //! busy can't let an entry expire.
 
 use distdb_protocol::client::{Error, ErrorKind};
+use distdb_protocol::identity::{ClusterId, LeaseId};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
@@ -48,6 +49,12 @@ impl Registration {
     /// [blocking method](crate::Registration::check).
     pub fn check(&self) -> Result<(), Error> {
         self.inner().check()
+    }
+
+    /// Returns the lease that the entry had at its last update, with its cluster.
+    #[doc(hidden)]
+    pub fn lease(&self) -> Option<(Option<ClusterId>, LeaseId)> {
+        self.inner().lease()
     }
 
     /// Removes the entry. If the request fails, the entry expires by itself.

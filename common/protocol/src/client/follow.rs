@@ -84,8 +84,10 @@ pub enum Event {
 pub struct Follow {
     prefix: String,
     policy: Policy,
-    /// Whether the machine fails if it can't load its first copy.
-    may_fail: bool,
+    /// Whether a list is refused unless all its keys are in raft mode, and it is complete or
+    /// `accepts_part`. That applies only until the first copy is loaded.
+    checks_list: bool,
+    fails_on: FatalFailures,
     /// Whether the first copy may lack keys that the user may not read.
     accepts_part: bool,
     copy: Option<PrefixCopy>,
@@ -94,6 +96,14 @@ pub struct Follow {
     failing_since: Option<Time>,
     is_current: bool,
     outputs: VecDeque<Output<Event>>,
+}
+
+/// The failures of a list that end the machine, instead of being retried.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum FatalFailures {
+    None,
+    Refusal,
+    RefusalOrTimeout,
 }
 
 #[derive(Debug)]
@@ -155,7 +165,8 @@ impl Follow {
         Self {
             prefix,
             policy,
-            may_fail: false,
+            checks_list: false,
+            fails_on: FatalFailures::None,
             accepts_part: true,
             copy: None,
             phase: FollowPhase::Paused(now, ListKind::Linearizable),
@@ -170,7 +181,26 @@ impl Follow {
     /// After the first [`Event::Loaded`], the machine retries every error.
     #[must_use]
     pub fn failing_at_start(self, accepts_part: bool) -> Self {
-        Self { may_fail: true, accepts_part, ..self }
+        Self { checks_list: true, fails_on: FatalFailures::RefusalOrTimeout, accepts_part, ..self }
+    }
+
+    /// Like [`Self::failing_at_start`], but the machine waits out an outage.
+    #[must_use]
+    pub fn failing_if_refused(self, accepts_part: bool) -> Self {
+        Self { fails_on: FatalFailures::Refusal, ..self.failing_at_start(accepts_part) }
+    }
+
+    /// Makes the machine report each later failure as [`Event::Outdated`], and retry. A list that
+    /// would have failed the machine is still not loaded.
+    pub fn stop_failing(&mut self) {
+        self.fails_on = FatalFailures::None;
+    }
+
+    /// Continues from the copy that another machine has loaded.
+    pub fn adopt_copy(&mut self, items: Vec<Item>, revision: u64) {
+        self.copy.get_or_insert_default().replace(items, revision);
+        self.checks_list = false;
+        self.stop_failing();
     }
 
     fn emit(&mut self, event: Event) {
@@ -221,11 +251,11 @@ impl Follow {
         let FollowPhase::Listing(listing) = &mut self.phase else { return Ok(()) };
         let reply = decode::reply::<List>(line)?;
         listing.has_other_modes |= reply.header.mode != Some(Mode::Raft);
-        if listing.has_other_modes && self.may_fail {
+        if listing.has_other_modes && self.checks_list {
             return Err(outside_raft_mode(&self.prefix));
         }
         if let Some(omitted) = &reply.header.omitted {
-            if self.may_fail && !self.accepts_part {
+            if self.checks_list && !self.accepts_part {
                 omitted.refuse_forbidden(&Span::prefix(&self.prefix))?;
             }
             listing.omitted.get_or_insert_default().add_page(omitted);
@@ -244,7 +274,8 @@ impl Follow {
         let is_partial = omitted.as_ref().is_some_and(|omitted| omitted.forbidden);
         let copy = self.copy.get_or_insert_default();
         let update = copy.replace(items, if has_other_modes { copy.revision() } else { revision });
-        self.may_fail = false;
+        self.checks_list = false;
+        self.stop_failing();
         self.failing_since = None;
         self.emit(Event::Loaded(update));
         if let Some(omitted) = omitted {
@@ -291,9 +322,14 @@ impl Follow {
                 let is_overdue = now.since(since) >= self.policy.timeout;
                 let may_be_stale = self.copy.is_none() && listing.kind != ListKind::Stale;
                 let is_permanent = !is_transient && code != Some(ErrorCode::Compacted);
+                let is_fatal = match self.fails_on {
+                    FatalFailures::None => false,
+                    FatalFailures::Refusal => is_permanent,
+                    FatalFailures::RefusalOrTimeout => is_permanent || is_overdue,
+                };
                 if is_overdue && may_be_stale && code.is_some() {
                     next = ListKind::Stale;
-                } else if self.may_fail && (is_overdue || is_permanent) {
+                } else if is_fatal {
                     return Err(error);
                 } else if is_overdue {
                     self.failing_since = None;
