@@ -31,6 +31,10 @@ pub(crate) struct Seconds(pub(crate) Duration);
 const SECONDS_MAX: f64 = 100.0 * 365.0 * 86_400.0;
 
 impl Seconds {
+    pub(crate) fn is_endless(&self) -> bool {
+        self.0.as_secs_f64() >= SECONDS_MAX
+    }
+
     pub(crate) fn to_duration(seconds: f64) -> PyResult<Duration> {
         if seconds.is_nan() || seconds < 0.0 {
             let message = format!("a time is a number of seconds, at least 0, not {seconds}");

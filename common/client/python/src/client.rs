@@ -2,22 +2,28 @@
 
 #![expect(clippy::too_many_arguments, reason = "these are Python's keyword arguments")]
 
+use std::ffi::OsString;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use distdb_client::protocol::request::Call;
 use distdb_client::tokio as library;
-use distdb_client::{Config, Error, Lock, Once, Range, Service, Txn, Watch};
+use distdb_client::{Config, Error, Follow, Lock, Once, Range, Service, Txn, Watch};
+use pyo3::IntoPyObjectExt;
 use pyo3::exceptions::PyTypeError;
 use pyo3::prelude::*;
+use pyo3::types::PyType;
 use serde_json::value::RawValue;
 
 use crate::arguments::{Builder, Keys, Lease, PutOptions, Seconds, Sockets, Value};
+use crate::blocks::{Caller, Claim, OwnBlocks};
 use crate::failure::Failure;
-use crate::fence::Fence;
+use crate::fence::{Fence, enclosing_fences};
 use crate::follower::Follower;
 use crate::guard::{Held, NewGuard};
+use crate::log;
 use crate::queue::Queue;
+use crate::registration::{NewRegistration, superseding_own};
 use crate::results::{Entries, ToPython};
 use crate::runtime::{ProcessLocal, Runtime, lock};
 use crate::stream::Stream;
@@ -29,10 +35,20 @@ use crate::txn::{self, Compare, Op};
 #[derive(Clone)]
 pub(crate) struct Client {
     config: Config,
+    /// What the program has passed to the constructor, for `pickle`.
+    arguments: Arc<Arguments>,
     timeout: Duration,
+    /// Who is going to wait for a lock through this clone.
+    caller: Option<Caller>,
     /// The library's client, which the first request creates. A forked child creates another, with
     /// its own connection and request ids.
     shared: Arc<Mutex<Option<ProcessLocal<library::Client>>>>,
+}
+
+struct Arguments {
+    sockets: Option<Vec<OsString>>,
+    session: bool,
+    daemon_user: Option<String>,
 }
 
 impl Client {
@@ -67,19 +83,37 @@ impl Client {
         Task::spawn(py, work(fence.apply(py, &self.rust_client())?))
     }
 
+    /// Returns the caller's blocks that would keep `claim` waiting. A limited `wait` ends by itself.
+    fn own_blocks(
+        &self,
+        py: Python<'_>,
+        claim: &Claim,
+        wait: Option<&Seconds>,
+    ) -> PyResult<OwnBlocks> {
+        Ok(match self.caller.filter(|_| wait.is_none_or(Seconds::is_endless)) {
+            Some(caller) => OwnBlocks::excluding(claim, caller, &enclosing_fences(py)?),
+            None => OwnBlocks::default(),
+        })
+    }
+
     fn acquire(
         &self,
         py: Python<'_>,
         lock: Lock,
+        claim: Claim,
         ttl: f64,
         wait: Option<Seconds>,
     ) -> PyResult<Task> {
+        let own_blocks = self.own_blocks(py, &claim, wait.as_ref())?;
         let lock = lock.ttl(Seconds::to_duration(ttl)?).with(wait, |lock, wait| lock.wait(wait.0));
         let runtime = Runtime::current(py)?;
-        self.start(py, |client| async move {
+        let client = self.rust_client();
+        Task::spawn(py, async move {
+            own_blocks.refuse_deadlock(&client).await?;
             let lock = client.lock(lock).await?;
+            client.remember_cluster().await;
             let token = lock.token();
-            Ok((NewGuard::new(runtime, Held::Lock(lock)), token))
+            Ok::<_, Failure>((NewGuard::of_claim(runtime, Held::Lock(lock), Some(claim)), token))
         })
     }
 }
@@ -93,12 +127,35 @@ impl Client {
         session: bool,
         daemon_user: Option<String>,
     ) -> Result<Self, Failure> {
+        let sockets = socket.as_ref().map(|sockets| sockets.0.iter().map(Into::into).collect());
         let config = socket
             .map_or_else(Config::from_env, |sockets| Ok(Config::new(sockets.0)))?
             .timeout(timeout.0)
+            .on_connection(log::on_connection)
             .with_flag(session, Config::session)
             .with(daemon_user.as_deref(), Config::daemon_user);
-        Ok(Self { config, timeout: timeout.0, shared: Arc::default() })
+        let arguments = Arc::new(Arguments { sockets, session, daemon_user });
+        Ok(Self { config, arguments, timeout: timeout.0, caller: None, shared: Arc::default() })
+    }
+
+    fn __reduce__<'py>(
+        &self,
+        py: Python<'py>,
+    ) -> PyResult<(Bound<'py, PyType>, Bound<'py, PyAny>)> {
+        let Arguments { sockets, session, daemon_user } = &*self.arguments;
+        let arguments =
+            (sockets.clone(), self.timeout.as_secs_f64(), *session, daemon_user.clone());
+        Ok((py.get_type::<Self>(), arguments.into_bound_py_any(py)?))
+    }
+
+    fn __str__(&self) -> String {
+        format!("sockets={:?} timeout={}", self.config.sockets(), self.timeout.as_secs_f64())
+    }
+
+    /// Returns a clone that refuses to wait for a lock which the calling code itself holds. The
+    /// arguments are the ids of the greenlet and of the task that are going to wait.
+    fn called_by(&self, greenlet: Option<usize>, task: Option<usize>) -> Self {
+        Self { caller: Some(Caller::new(greenlet, task)), ..self.clone() }
     }
 
     fn with_timeout(&self, timeout: Seconds) -> Self {
@@ -208,9 +265,23 @@ impl Client {
     }
 
     /// Adds `delta` to the integer under `key`, and returns the new value. A missing key is 0.
-    #[pyo3(signature = (key, delta=1, *, fence=Fence::Enclosing))]
-    fn incr(&self, py: Python<'_>, key: String, delta: i64, fence: Fence) -> PyResult<Task> {
-        self.start_write(py, fence, |client| async move { client.incr(&key, delta).await })
+    ///
+    /// `fence` and `once` are those of `put`. A repeat with `once` returns the first result.
+    #[pyo3(signature = (key, delta=1, *, fence=Fence::Enclosing, once=None))]
+    fn incr(
+        &self,
+        py: Python<'_>,
+        key: String,
+        delta: i64,
+        fence: Fence,
+        once: Option<String>,
+    ) -> PyResult<Task> {
+        self.start_write(py, fence, |client| async move {
+            match once {
+                Some(id) => client.incr_once(&id, &key, delta).await,
+                None => client.incr(&key, delta).await,
+            }
+        })
     }
 
     /// Returns the Entries whose keys begin with `prefix`, in the order of the keys.
@@ -257,9 +328,11 @@ impl Client {
     /// Applies the operations `then` if all conditions `when` hold, and otherwise `otherwise`, in
     /// one atomic step. Returns a TxnResult, which is true if the conditions held.
     ///
-    /// Raises Fenced as `put` does, and then applies neither.
+    /// Raises Fenced as `put` does, and then applies neither. `once` is that of `put`; a repeat
+    /// returns the first result.
     #[pyo3(signature = (
-        *, when=Vec::new(), then=Vec::new(), otherwise=Vec::new(), fence=Fence::Enclosing
+        *, when=Vec::new(), then=Vec::new(), otherwise=Vec::new(), fence=Fence::Enclosing,
+        once=None
     ))]
     fn txn(
         &self,
@@ -268,8 +341,11 @@ impl Client {
         then: Vec<Op>,
         otherwise: Vec<Op>,
         fence: Fence,
+        once: Option<String>,
     ) -> PyResult<Task> {
-        let txn = txn::build(when, then, otherwise).with(fence.token(), Txn::fence);
+        let txn = txn::build(when, then, otherwise)
+            .with(fence.token(), Txn::fence)
+            .with(once.as_deref(), Txn::once);
         self.start_write(py, fence, |client| async move { client.txn(txn).await })
     }
 
@@ -295,17 +371,22 @@ impl Client {
         previous: bool,
         partial: bool,
     ) -> PyResult<Task> {
-        let watch = match Keys::of(key, prefix, between)? {
-            Keys::One(key) => Watch::key(&key),
-            Keys::Prefix(prefix) => Watch::prefix(&prefix),
-            Keys::Between(start, end) => Watch::between(&start, &end),
+        let (watch, subject) = match Keys::of(key, prefix, between)? {
+            Keys::One(key) => (Watch::key(&key), format!("key={key:?}")),
+            Keys::Prefix(prefix) => (Watch::prefix(&prefix), format!("prefix={prefix:?}")),
+            Keys::Between(start, end) => {
+                (Watch::between(&start, &end), format!("between=({start:?}, {end:?})"))
+            }
         };
         let watch = watch
             .with(start, Watch::from)
             .with_flag(previous, Watch::previous)
             .with_flag(partial, Watch::partial);
         let client = self.rust_client();
-        Task::spawn_watch(py, async move { client.watch(watch).await.map(Stream::of_watcher) })
+        Task::spawn_watch(
+            py,
+            async move { Ok(Stream::of_watcher(client.watch(watch).await?, subject)) },
+        )
     }
 
     /// Loads the keys that begin with `prefix`, and returns a Follower: a read-only mapping from
@@ -313,14 +394,28 @@ impl Client {
     ///
     /// Raises Denied if the user may read only a part of the prefix, unless `partial` accepts that
     /// part. If the user loses a part later, the follower drops it, and its snapshot says so.
-    #[pyo3(signature = (prefix, *, partial=false))]
-    fn follow(&self, py: Python<'_>, prefix: String, partial: bool) -> PyResult<Task> {
-        Follower::start(py, self.clone(), prefix, partial)
+    ///
+    /// With `wait`, an outage raises nothing: after so many seconds, which may be 0, the call
+    /// returns a follower that is empty and not current, and loads the keys when it can. Its
+    /// `check()` raises the reason.
+    #[pyo3(signature = (prefix, *, wait=None, partial=false))]
+    fn follow(
+        &self,
+        py: Python<'_>,
+        prefix: String,
+        wait: Option<Seconds>,
+        partial: bool,
+    ) -> PyResult<Task> {
+        let options = Follow::prefix(&prefix)
+            .with_flag(partial, Follow::partial)
+            .with(wait, |options, wait| options.wait(wait.0));
+        Follower::start(py, self.clone(), prefix, options)
     }
 
     /// Creates a Lease, and renews it until it is released.
     ///
-    /// If this process dies, the keys that are attached to the lease go after `ttl` seconds.
+    /// If this process dies, or Python collects the Lease, the keys that are attached to it go
+    /// within `ttl` seconds.
     #[pyo3(signature = (ttl=10.0))]
     fn lease(&self, py: Python<'_>, ttl: f64) -> PyResult<Task> {
         let ttl = Seconds::to_duration(ttl)?;
@@ -335,6 +430,9 @@ impl Client {
     /// It is the same lock as that of `distdbctl lock`. If this process dies, the lock is free
     /// after `ttl` seconds. Raises Busy if it is not granted within `wait` seconds. All who ask for
     /// a `shared` lock can hold it together; with `slots`, so many can.
+    ///
+    /// Each block needs its own call. The lock is not reentrant: without `wait`, a call inside the
+    /// caller's own block for that lock raises an Error, instead of waiting for ever.
     #[pyo3(signature = (name, ttl=10.0, wait=None, *, shared=false, slots=None))]
     fn lock(
         &self,
@@ -349,7 +447,8 @@ impl Client {
             return Err(PyTypeError::new_err("give shared or slots, not both"));
         }
         let lock = Lock::new(&name).with_flag(shared, Lock::shared).with(slots, Lock::slots);
-        self.acquire(py, lock, ttl, wait)
+        let is_exclusive = !shared && slots.is_none_or(|slots| slots == 1);
+        self.acquire(py, lock, Claim { name, is_exclusive }, ttl, wait)
     }
 
     /// Waits to become the leader of the election `name`, and returns the leadership as a Lock.
@@ -365,7 +464,8 @@ impl Client {
         ttl: f64,
         wait: Option<Seconds>,
     ) -> PyResult<Task> {
-        self.acquire(py, Lock::election(&name, value.0), ttl, wait)
+        let lock = Lock::election(&name, value.0);
+        self.acquire(py, lock, Claim { name, is_exclusive: true }, ttl, wait)
     }
 
     /// Returns the bytes that the leader of the election `name` has published, or None if nobody
@@ -377,11 +477,15 @@ impl Client {
     /// Returns an Observer, which yields the Leader of the election `name` now and after each
     /// change, or None while nobody leads.
     fn observe(&self, py: Python<'_>, name: String) -> PyResult<Task> {
-        self.start(py, |client| async move { client.observe(&name).await.map(Stream::of_observer) })
+        self.start(py, |client| async move {
+            Ok(Stream::of_observer(client.observe(&name).await?, format!("{name:?}")))
+        })
     }
 
-    /// Registers `address` as an instance of `service`, and returns a Registration, for a `with`
-    /// block.
+    /// Registers `address` as an instance of `service`, and returns a Registration.
+    ///
+    /// It lasts until its `release()`, the end of its `with` block, the exit, or until this process
+    /// registers the same instance again. It needs no reference.
     ///
     /// The entry is that of `distdbctl register`, and distdb-dns serves it. The `instance` is by
     /// default the node's name. If this process dies, the entry goes after `ttl` seconds.
@@ -397,11 +501,10 @@ impl Client {
         let service = Service::new(&service)
             .ttl(Seconds::to_duration(ttl)?)
             .with(instance.as_deref(), Service::instance);
+        let service = superseding_own(py, service);
         let runtime = Runtime::current(py)?;
         self.start(py, |client| async move {
-            let registration = client.register(service, &address).await?;
-            let key = registration.key().to_owned();
-            Ok((NewGuard::new(runtime, Held::Registration(registration)), key))
+            Ok(NewRegistration::new(runtime, client.register(service, &address).await?))
         })
     }
 
@@ -419,15 +522,19 @@ impl Client {
         ttl: f64,
         wait: Option<Seconds>,
     ) -> PyResult<Task> {
+        let claim = Claim { name: format!("once/{name}"), is_exclusive: true };
+        let own_blocks = self.own_blocks(py, &claim, wait.as_ref())?;
         let once = Once::new(&name)
             .ttl(Seconds::to_duration(ttl)?)
             .with(wait, |once, wait| once.wait(wait.0));
         let runtime = Runtime::current(py)?;
         let client = self.rust_client();
         Task::spawn(py, async move {
+            own_blocks.refuse_deadlock(&client).await?;
             let run = client.once(once, period.0).await?.ok_or(Failure::AlreadyDone)?;
+            client.remember_cluster().await;
             let token = run.token();
-            Ok::<_, Failure>((NewGuard::new(runtime, Held::Once(run)), token))
+            Ok::<_, Failure>((NewGuard::of_claim(runtime, Held::Once(run), Some(claim)), token))
         })
     }
 

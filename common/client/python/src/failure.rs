@@ -12,6 +12,13 @@ pub(crate) enum Failure {
     Client(Error),
     /// The named object was used after it had been closed, released or completed.
     Closed(&'static str),
+    /// A `with` block has entered the named object after its end. The second text is the call that
+    /// gets a new one.
+    EnteredAfterEnd(&'static str, &'static str),
+    /// Like `EnteredAfterEnd`, but another block is still in the object.
+    EnteredTwice(&'static str, &'static str),
+    /// The caller would wait for the named lock inside its own block for that lock.
+    Deadlock(String),
     /// A forked child has used an object of its parent.
     Inherited,
     /// A queue had no item within the time that `take` could wait.
@@ -56,6 +63,21 @@ impl Failure {
         match self {
             Self::Client(error) => (error.to_string(), code(error.kind())),
             Self::Closed(object) => (format!("{object} has already ended"), "closed"),
+            Self::EnteredAfterEnd(object, call) => (
+                format!("{object} has already ended; write `with {call}(...)` for each block"),
+                "closed",
+            ),
+            Self::EnteredTwice(object, call) => (
+                format!("another block is in {object}; write `with {call}(...)` for each block"),
+                "entered",
+            ),
+            Self::Deadlock(name) => (
+                format!(
+                    "this code is inside its own block for the lock {name:?}, so it would wait for \
+                     ever; take the lock only once, as it is not reentrant"
+                ),
+                "deadlock",
+            ),
             Self::Inherited => (
                 "this object belongs to the parent process; create another after the fork".into(),
                 "inherited",

@@ -31,14 +31,19 @@ impl Fence {
         if matches!(self, Self::Off) {
             return Ok(client.unfenced());
         }
-        let entered = BLOCKS.get(intern!(py, "ENTERED"))?.call_method0(intern!(py, "get"))?;
-        let guards: Vec<Bound<'_, Guard>> = entered.extract()?;
-        let mut blocks: Vec<_> = guards.iter().filter_map(|guard| guard.get().fence()).collect();
+        let mut blocks = enclosing_fences(py)?;
         if let Some(token) = self.token() {
             blocks.push(Arc::new(BlockFence::new(client, Fences::of_token(token))));
         }
         Ok(client.within(blocks))
     }
+}
+
+/// Returns the fences of the blocks that enclose the calling code, the outermost first.
+pub(crate) fn enclosing_fences(py: Python<'_>) -> PyResult<Vec<Arc<BlockFence>>> {
+    let entered = BLOCKS.get(intern!(py, "ENTERED"))?.call_method0(intern!(py, "get"))?;
+    let guards: Vec<Bound<'_, Guard>> = entered.extract()?;
+    Ok(guards.iter().filter_map(|guard| guard.get().fence()).collect())
 }
 
 impl FromPyObject<'_, '_> for Fence {

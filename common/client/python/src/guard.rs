@@ -5,6 +5,7 @@
 //! that Python has never dropped.
 
 use std::future::pending;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 
 use distdb_client::Error;
@@ -15,7 +16,9 @@ use pyo3::prelude::*;
 use tokio::sync::{RwLock, oneshot, watch};
 
 use crate::arguments::Seconds;
+use crate::blocks::{Block, Caller, Claim, OpenBlock};
 use crate::failure::Failure;
+use crate::log::Log;
 use crate::results::ToPython;
 use crate::runtime::{ProcessLocal, Runtime, lock};
 use crate::task::{Task, within};
@@ -35,6 +38,8 @@ enum Outcome {
     Complete,
     Fail,
     Release,
+    /// Python has collected the guard without ending it.
+    Collected,
 }
 
 impl Held {
@@ -45,6 +50,17 @@ impl Held {
             Self::Once(_) => "the run",
             Self::Item(_) => "the work on the item",
             Self::Registration(_) => "the registration",
+        }
+    }
+
+    /// Returns the method that creates such a guard, as a program would write it.
+    fn call(&self) -> &'static str {
+        match self {
+            Self::Lease(_) => "db.lease",
+            Self::Lock(_) => "db.lock",
+            Self::Once(_) => "db.once",
+            Self::Item(_) => "queue.take",
+            Self::Registration(_) => "db.register",
         }
     }
 
@@ -88,6 +104,12 @@ impl Held {
 
     async fn end(self, outcome: Outcome) -> Result<(), Error> {
         match (self, outcome) {
+            (Self::Lease(lease), Outcome::Collected) => {
+                lease.forget();
+                Ok(())
+            }
+            // Dropping the library's guard ends it.
+            (_, Outcome::Collected) => Ok(()),
             (Self::Lease(lease), _) => lease.revoke().await,
             (Self::Lock(lock), _) => lock.unlock().await,
             (Self::Once(run), Outcome::Complete) => run.complete().await,
@@ -104,6 +126,9 @@ impl Held {
 #[pyclass(frozen, module = "distdb._native")]
 pub(crate) struct Guard {
     name: &'static str,
+    call: &'static str,
+    /// The lock that the guard holds, if it is a lock or a run.
+    claim: Option<Claim>,
     /// The id of the guard's lease; empty for a registration.
     #[pyo3(get)]
     lease: String,
@@ -121,6 +146,9 @@ struct OwnerHandle {
     /// Fences the writes in the guard's `with` block. `None` for a lease or a registration, and
     /// once Python has ended the guard.
     fence: Mutex<Option<Arc<BlockFence>>>,
+    was_entered: AtomicBool,
+    /// The `with` block of a lock or a run, from its start until Python ends the guard.
+    block: Mutex<Option<OpenBlock>>,
 }
 
 struct EndRequest {
@@ -134,15 +162,29 @@ pub(crate) struct NewGuard(Option<Guard>);
 
 impl NewGuard {
     pub(crate) fn new(runtime: &Runtime, held: Held) -> Self {
+        Self::of_claim(runtime, held, None)
+    }
+
+    pub(crate) fn of_claim(runtime: &Runtime, held: Held, claim: Option<Claim>) -> Self {
         let name = held.name();
+        let call = held.call();
         let lease = held.lease().map(|lease| lease.id().to_string()).unwrap_or_default();
         let fence = held.fence().map(Arc::new).into();
         let held = Arc::new(RwLock::new(Some(held)));
         let (report_loss, loss) = watch::channel(None);
         let (end, end_request) = oneshot::channel();
-        let owner = OwnerHandle { held: Arc::downgrade(&held), loss, end: Some(end).into(), fence };
-        runtime.handle.spawn(own(held, report_loss, end_request, runtime.is_exiting.subscribe()));
-        Self(Some(Guard { name, lease, owner: ProcessLocal::new(owner) }))
+        let owner = OwnerHandle {
+            held: Arc::downgrade(&held),
+            loss,
+            end: Some(end).into(),
+            fence,
+            was_entered: AtomicBool::new(false),
+            block: Mutex::default(),
+        };
+        let lock_name = claim.as_ref().map(|claim| claim.name.clone());
+        let is_exiting = runtime.is_exiting.subscribe();
+        runtime.handle.spawn(own(held, lock_name, report_loss, end_request, is_exiting));
+        Self(Some(Guard { name, call, claim, lease, owner: ProcessLocal::new(owner) }))
     }
 }
 
@@ -163,13 +205,20 @@ impl Drop for NewGuard {
 /// Owns a guard until Python ends it, drops its handle, or exits.
 async fn own(
     slot: Arc<RwLock<Option<Held>>>,
+    lock_name: Option<String>,
     loss: watch::Sender<Option<Error>>,
     end_request: oneshot::Receiver<EndRequest>,
     mut is_exiting: watch::Receiver<bool>,
 ) {
     let report_loss = async {
         if let Some(held) = &*slot.read().await {
-            loss.send_replace(Some(held.lost().await));
+            if let Held::Item(item) = held {
+                item.client().remember_cluster().await;
+            }
+            let error = held.lost().await;
+            let name = lock_name.map(|name| format!(" {name:?}")).unwrap_or_default();
+            Log::lock().warn(format!("{}{name} is lost: {error}", held.name()));
+            loss.send_replace(Some(error));
         }
         pending::<()>().await;
     };
@@ -196,6 +245,14 @@ impl Guard {
         lock(&self.owner.get().ok()?.fence).clone()
     }
 
+    /// Returns `None` unless the guard is an open registration.
+    pub(crate) fn read_registration<T>(&self, read: impl FnOnce(&Registration) -> T) -> Option<T> {
+        let read = |held: &Held| {
+            Ok(if let Held::Registration(entry) = held { Some(read(entry)) } else { None })
+        };
+        self.inspect(read).ok().flatten()
+    }
+
     fn request_end(
         &self,
         outcome: Outcome,
@@ -205,6 +262,7 @@ impl Guard {
         if let Some(fence) = lock(&owner.fence).take() {
             fence.lift();
         }
+        *lock(&owner.block) = None;
         let (reply, replied) = oneshot::channel();
         end.send(EndRequest { outcome, reply }).map_err(|_| Failure::Closed(self.name))?;
         Ok(replied)
@@ -230,8 +288,40 @@ impl Guard {
 #[pymethods]
 impl Guard {
     /// Returns whether this process has yet to end the guard, even if its lease is lost.
-    fn is_open(&self) -> bool {
+    pub(crate) fn is_open(&self) -> bool {
         self.owner.get().is_ok_and(|owner| lock(&owner.end).is_some())
+    }
+
+    /// Begins the guard's only `with` block, in the greenlet and the task with these ids.
+    fn enter(&self, py: Python<'_>, greenlet: Option<usize>, task: Option<usize>) -> PyResult<()> {
+        let owner = self.owner.get()?;
+        if lock(&owner.end).is_none() {
+            return Err(Failure::EnteredAfterEnd(self.name, self.call).into());
+        }
+        if owner.was_entered.swap(true, Ordering::Relaxed) {
+            return Err(Failure::EnteredTwice(self.name, self.call).into());
+        }
+        // This passes for a registration during an outage, because its entry is restored.
+        self.remaining().inspect_err(|_| drop(self.request_end(Outcome::Release)))?;
+        if let (Some(claim), Some(fence)) = (&self.claim, self.fence()) {
+            let caller = Caller::new(greenlet, task);
+            let loss = owner.loss.clone();
+            let block = Block { caller, is_exclusive: claim.is_exclusive, fence, loss };
+            *lock(&owner.block) = Some(OpenBlock::new(py, claim.name.clone(), block));
+        }
+        Ok(())
+    }
+
+    /// Gives the guard up in the background, because nobody wants it any more. A lease is left to
+    /// expire, and an item uses a try.
+    pub(crate) fn discard(&self) {
+        let _ = self.request_end(Outcome::Collected);
+    }
+
+    /// The name of the lock, if the guard is a lock or a run.
+    #[getter]
+    fn lock_name(&self) -> Option<&str> {
+        self.claim.as_ref().map(|claim| claim.name.as_str())
     }
 
     fn is_held(&self) -> bool {

@@ -11,23 +11,30 @@
 //! - No code that is written in Python is called from here, not even an `__init__`. Such code may
 //!   hand over the GIL, and at exit Python then ends a daemon thread by unwinding its stack, which
 //!   crashes the process if Rust is on it.
-//! - A forked child neither uses nor drops what belongs to its parent's runtime.
+//! - A forked child neither uses nor drops what belongs to its parent's runtime. It only reads the
+//!   keys of inherited followers.
 
 mod arguments;
+mod blocks;
 mod classes;
 mod client;
 mod failure;
 mod fence;
 mod follower;
+mod fork;
 mod guard;
+mod log;
 mod queue;
+mod registration;
 mod results;
 mod runtime;
+mod setting;
 mod stream;
 mod task;
 mod txn;
 
-// The GIL keeps `os.fork` from copying one of this module's mutexes while it is locked.
+// The GIL keeps `os.fork` from copying one of this module's mutexes while it is locked. The module
+// `fork` does that for those that other threads lock.
 #[pyo3::pymodule(gil_used = true)]
 mod _native {
     use pyo3::prelude::*;
@@ -37,7 +44,9 @@ mod _native {
         client::Client,
         follower::Follower,
         guard::Guard,
+        log::next_log_record,
         queue::Queue,
+        setting::{parse_flag, parse_json, parse_number, parse_text},
         stream::Stream,
         task::{Task, Wakeups},
         txn::{Compare, Op},
@@ -47,6 +56,7 @@ mod _native {
     fn init(module: &Bound<'_, PyModule>) -> PyResult<()> {
         module.add("VERSION", env!("CARGO_PKG_VERSION"))?;
         crate::classes::import(module.py())?;
+        crate::fork::install_handlers()?;
         crate::runtime::stop_at_exit()
     }
 }

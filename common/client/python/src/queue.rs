@@ -32,6 +32,15 @@ impl Queue {
 
 #[pymethods]
 impl Queue {
+    fn __reduce__<'py>(&self, py: Python<'py>) -> PyResult<(Bound<'py, PyAny>, (String,))> {
+        let open = Bound::new(py, self.client.clone())?.into_any().getattr("queue")?;
+        Ok((open, (self.name.clone(),)))
+    }
+
+    fn __str__(&self) -> String {
+        format!("{:?}", self.name)
+    }
+
     /// Adds an item, and returns its id.
     ///
     /// With `once`, a push that is repeated with the same text within 24 hours adds nothing.

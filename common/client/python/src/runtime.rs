@@ -113,6 +113,11 @@ impl<T> ProcessLocal<T> {
         self.value.as_ref().filter(|_| !self.is_inherited()).ok_or(Failure::Inherited)
     }
 
+    /// Returns the value even in a forked child, which may read only what `fork` protects.
+    pub(crate) fn get_even_if_inherited(&self) -> &T {
+        self.value.as_ref().expect("it is not being consumed")
+    }
+
     pub(crate) fn get_mut(&mut self) -> Result<&mut T, Failure> {
         self.get()?;
         self.value.as_mut().ok_or(Failure::Inherited)

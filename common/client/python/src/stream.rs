@@ -22,7 +22,11 @@ const READ_AHEAD_MAX: usize = 64;
 
 /// A watch, or the leaders of an election.
 #[pyclass(frozen, generic, module = "distdb._native")]
-pub(crate) struct Stream(ProcessLocal<Reader>);
+pub(crate) struct Stream {
+    /// What is watched or observed, for `repr`.
+    subject: String,
+    reader: ProcessLocal<Reader>,
+}
 
 struct Reader {
     buffer: Arc<tokio::sync::Mutex<Buffer>>,
@@ -59,9 +63,9 @@ type Sender = mpsc::Sender<Result<Item, Error>>;
 
 impl Stream {
     /// Must be called on the runtime.
-    pub(crate) fn of_watcher(mut watcher: Watcher) -> Self {
+    pub(crate) fn of_watcher(mut watcher: Watcher, subject: String) -> Self {
         let state = State { omitted: watcher.omitted().into(), ..State::default() };
-        Self::spawn(state, |sender, state| async move {
+        Self::spawn(subject, state, |sender, state| async move {
             loop {
                 let next = poll_fn(|context| {
                     // `next` is cancel safe, so each poll may use a new future.
@@ -78,15 +82,19 @@ impl Stream {
     }
 
     /// Must be called on the runtime.
-    pub(crate) fn of_observer(mut observer: Observer) -> Self {
-        Self::spawn(State::default(), |sender, _| async move {
+    pub(crate) fn of_observer(mut observer: Observer, subject: String) -> Self {
+        Self::spawn(subject, State::default(), |sender, _| async move {
             while let Some(leader) = observer.next().await {
                 let _ = sender.send(leader.map(Item::Leader)).await;
             }
         })
     }
 
-    fn spawn<F>(state: State, produce: impl FnOnce(Sender, Arc<State>) -> F) -> Self
+    fn spawn<F>(
+        subject: String,
+        state: State,
+        produce: impl FnOnce(Sender, Arc<State>) -> F,
+    ) -> Self
     where
         F: Future<Output = ()> + Send + 'static,
     {
@@ -95,11 +103,12 @@ impl Stream {
         let producer = AbortOnDrop(tokio::spawn(produce(sender, Arc::clone(&state))));
         let buffer = Buffer { items, events: VecDeque::new(), revision: 0, error: None };
         let buffer = Arc::new(buffer.into());
-        Self(ProcessLocal::new(Reader { buffer, state, producer: Some(producer).into() }))
+        let reader = ProcessLocal::new(Reader { buffer, state, producer: Some(producer).into() });
+        Self { subject, reader }
     }
 
     fn read(&self, py: Python<'_>, unit: Unit, timeout: Option<Seconds>) -> PyResult<Task> {
-        let reader = self.0.get()?;
+        let reader = self.reader.get()?;
         let buffer = Arc::clone(&reader.buffer);
         let state = Arc::clone(&reader.state);
         let next = async move {
@@ -119,6 +128,10 @@ const CLOSED: Failure = Failure::Closed("the watch or observation");
 
 #[pymethods]
 impl Stream {
+    fn __str__(&self) -> &str {
+        &self.subject
+    }
+
     fn next(&self, py: Python<'_>, timeout: Option<Seconds>) -> PyResult<Task> {
         self.read(py, Unit::Event, timeout)
     }
@@ -128,18 +141,18 @@ impl Stream {
     }
 
     fn is_current(&self) -> bool {
-        self.0.get().is_ok_and(|Reader { state, .. }| {
+        self.reader.get().is_ok_and(|Reader { state, .. }| {
             !state.is_closed.load(Ordering::Relaxed) && !state.is_delayed.load(Ordering::Relaxed)
         })
     }
 
     fn omitted<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
-        let omitted = lock(&self.0.get()?.state.omitted).clone();
+        let omitted = lock(&self.reader.get()?.state.omitted).clone();
         omitted.to_python(py)
     }
 
     fn close(&self) {
-        if let Ok(reader) = self.0.get() {
+        if let Ok(reader) = self.reader.get() {
             reader.state.is_closed.store(true, Ordering::Relaxed);
             // That drops the channel's sender, and so wakes a waiting `next`.
             *lock(&reader.producer) = None;

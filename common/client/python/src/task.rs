@@ -1,4 +1,4 @@
-//! An operation in progress, and the two ways to wait for it: blocking, and in asyncio.
+//! An operation in progress, and the two ways to wait for it: blocking, and in an event loop.
 
 use std::os::fd::{AsRawFd, RawFd};
 use std::pin::Pin;
@@ -182,8 +182,8 @@ impl Wake for ThreadWaker {
     }
 }
 
-/// The tasks that one asyncio event loop should poll again. Its descriptor is readable while there
-/// are any.
+/// The tasks that one event loop, of asyncio or gevent, should poll again. Its descriptor is
+/// readable while there are any.
 #[pyclass(frozen, module = "distdb._native")]
 pub(crate) struct Wakeups(ProcessLocal<Arc<WakeupQueue>>);
 

@@ -22,6 +22,10 @@ pub(crate) struct Compare(library::Compare);
 
 #[pymethods]
 impl Compare {
+    fn __repr__(&self) -> String {
+        format!("<distdb.{:?}>", self.0)
+    }
+
     /// Compares the key's value with `value`, byte by byte.
     ///
     /// By their bytes, 10 is less than 9. So the transaction raises Invalid if the relation is an
@@ -109,6 +113,10 @@ pub(crate) struct Op(library::Op);
 
 #[pymethods]
 impl Op {
+    fn __repr__(&self) -> String {
+        format!("<distdb.{:?}>", self.0)
+    }
+
     /// Stores a value. The result is None, or with `previous` the bytes that it has replaced.
     #[staticmethod]
     #[pyo3(signature = (key, value, *, lease=None, previous=false))]

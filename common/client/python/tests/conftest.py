@@ -68,8 +68,8 @@ def start(node):
     """Starts a program, which finds the node in DISTDB_SOCKET."""
     with contextlib.ExitStack() as stack:
 
-        def start(command):
-            program = Program(command, node)
+        def start(command, **options):
+            program = Program(command, node, **options)
             stack.callback(program.kill)
             return program
 

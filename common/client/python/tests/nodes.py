@@ -66,11 +66,11 @@ class Node:
 
 
 class Program:
-    def __init__(self, command, node):
+    def __init__(self, command, node, **options):
         environment = {**os.environ, "DISTDB_SOCKET": str(node.socket), "PYTHONUNBUFFERED": "1"}
         pipe = subprocess.PIPE
         self.process = subprocess.Popen(
-            command, stdin=pipe, stdout=pipe, stderr=pipe, env=environment, bufsize=0
+            command, stdin=pipe, stdout=pipe, stderr=pipe, env=environment, bufsize=0, **options
         )
 
     def line(self):

@@ -85,6 +85,7 @@ def test_the_argument_fence_replaces_the_lock_or_opts_out(db, node):
     # The cluster answers a repeat with `once` before it looks at the token.
     late = {name for name, write in WRITES.items() if not is_fenced(write, db, fence=lock.token)}
     assert late == {"put once"}
+    other.release()
 
 
 def test_the_next_holder_can_repeat_a_write_with_once(db):
@@ -125,7 +126,8 @@ def test_outcomes_registrations_and_other_modes_are_not_fenced(db, node):
         with db.register("web", "192.0.2.1:80") as registration:
             assert db.get(registration.key).text == "192.0.2.1:80"
     assert node.ctl("queue", "list", "job") == ""
-    assert db.queue("job.failed").take(wait=0).text == "failed"
+    with db.queue("job.failed").take(wait=0) as item:
+        assert item.text == "failed"
 
 
 def test_a_block_fences_only_the_clients_of_its_cluster(db, node, start_node):
@@ -135,6 +137,19 @@ def test_a_block_fences_only_the_clients_of_its_cluster(db, node, start_node):
         take_over(node, lock.lease)
         assert is_fenced(same.incr, "n")
         assert other.incr("n") == 1
+
+
+def test_other_clients_write_in_a_block_while_its_node_is_down(cluster, start_node):
+    leader, _, ours = cluster
+    same = distdb.Client(leader.socket, timeout=PATIENCE)
+    other = distdb.Client(start_node("other", "--bootstrap").socket, timeout=PATIENCE)
+    with lost(distdb.Client(ours.socket, timeout=PATIENCE).lock("job", LONG)) as lock:
+        ours.kill()
+        assert same.incr("n") == other.incr("n") == 1
+        take_over(leader, lock.lease)
+        assert is_fenced(same.incr, "n")
+        assert other.incr("n") == 2
+        ours.start()
 
 
 def test_a_task_is_fenced_until_the_block_that_started_it_ends(adb, node):

@@ -55,7 +55,8 @@ def test_an_interruption_returns_the_item_uncounted(db, interruption):
 def test_a_dropped_item_is_not_done(db):
     jobs = db.queue("jobs")
     jobs.push("work")
-    jobs.take(ttl=10 * PATIENCE)
+    with pytest.warns(ResourceWarning, match="distdb.Item"):
+        jobs.take(ttl=10 * PATIENCE)
     with jobs.take(wait=PATIENCE) as item:
         assert item.attempt == 2
 

@@ -188,3 +188,12 @@ def test_a_node_that_is_down_is_unavailable(db, node):
 def test_threads_share_a_client(db, background):
     futures = [background(db.incr, "count") for _ in range(50)]
     assert sorted(future.result(PATIENCE) for future in futures) == list(range(1, 51))
+
+
+def test_a_repeated_incr_or_txn_with_once_returns_the_first_result(db):
+    assert [db.incr("n", once="a") for _ in range(2)] == [1, 1]
+    first, repeat = (db.txn(then=[Op.incr("n"), Op.get("n")], once="b") for _ in range(2))
+    assert first == repeat
+    assert db.get("n").text == "2"
+    with pytest.raises(distdb.Invalid):
+        db.incr("n", once="")

@@ -37,6 +37,8 @@ def test_a_revocation_is_noticed_at_the_next_renewal(db, node):
     assert not lock.is_held()
     # A renewal is due after a third of the TTL.
     assert time.monotonic() - began < ttl * 0.7
+    with pytest.raises(distdb.LeaseLost), lock:
+        pytest.fail("the block has run without its lock")
 
 
 def test_leaving_a_lost_lock_raises(db, node):
@@ -45,10 +47,13 @@ def test_leaving_a_lost_lock_raises(db, node):
 
 
 def test_the_blocks_own_exception_wins_over_a_lost_lock(db, node):
-    lock = db.lock("job")
-    node.ctl("lease", "revoke", lock.lease)
-    with pytest.raises(ZeroDivisionError), lock:
-        raise ZeroDivisionError
+    def lose_and_raise():
+        with db.lock("job") as lock:
+            node.ctl("lease", "revoke", lock.lease)
+            raise ZeroDivisionError
+
+    with pytest.raises(ZeroDivisionError):
+        lose_and_raise()
 
 
 def test_an_exception_releases_the_lock(db, node):
@@ -65,7 +70,8 @@ def test_a_lock_may_be_released_inside_its_block(db):
 
 
 def test_a_dropped_lock_is_released(db):
-    db.lock("job", ttl=10 * PATIENCE)
+    with pytest.warns(ResourceWarning, match="distdb.Lock 'job'"):
+        db.lock("job", ttl=10 * PATIENCE)
     db.lock("job", wait=PATIENCE).release()
 
 

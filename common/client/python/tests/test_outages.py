@@ -12,7 +12,7 @@ OUTAGE_SECONDS = 13
 
 
 def text(entry):
-    return entry and entry.text
+    return None if entry is None else entry.text
 
 
 def test_a_waiting_lock_survives_a_restart(db, node, background):

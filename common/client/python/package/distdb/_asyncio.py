@@ -9,7 +9,8 @@ from collections.abc import AsyncIterator, Coroutine, Generator
 from contextlib import AbstractAsyncContextManager
 from typing import Any, Generic, TypeVar
 
-from . import _native
+from . import _log, _native
+from ._errors import Error
 
 T = TypeVar("T")
 R = TypeVar("R", covariant=True)
@@ -44,6 +45,7 @@ async def result_of(task: _native.Task[T]) -> T:
     loop = asyncio.get_running_loop()
     waiters = _waiters_by_loop.get(id(loop))
     if waiters is None:
+        _log.start()
         waiters = _waiters_by_loop[id(loop)] = _Waiters(loop)
     key = id(task)
     try:
@@ -59,10 +61,16 @@ async def result_of(task: _native.Task[T]) -> T:
 class Opening(Coroutine[Any, Any, R], Generic[R]):
     """A coroutine whose result can also be entered at once, with `async with`."""
 
-    def __init__(self, coroutine: Coroutine[Any, Any, R]) -> None:
+    def __init__(self, coroutine: Coroutine[Any, Any, R], method: str) -> None:
         self._coroutine = coroutine
+        self._method = method
+        self._is_used = False
+
+    def __repr__(self) -> str:
+        return f"<coroutine distdb.aio {self._method}(...)>"
 
     def __await__(self) -> Generator[Any, None, R]:
+        self._is_used = True
         return self._coroutine.__await__()
 
     def send(self, value: Any) -> Any:
@@ -75,6 +83,11 @@ class Opening(Coroutine[Any, Any, R], Generic[R]):
         self._coroutine.close()
 
     async def __aenter__(self: Opening[M]) -> M:
+        if self._is_used:
+            call = f"{'queue' if self._method == 'take' else 'db'}.{self._method}(...)"
+            raise Error(
+                f"this call is used up; write `async with {call}` for each block", "entered"
+            )
         self._opened: AbstractAsyncContextManager[Any] = (opened := await self)
         await opened.__aenter__()
         return opened
@@ -87,6 +100,8 @@ class OpeningStream(Opening[S]):
     """A coroutine whose result can also be iterated at once, with `async for`."""
 
     _stream: S | None = None
+    # Lets only one of the tasks that share this object await it.
+    _opening: asyncio.Lock | None = None
 
     def close(self: OpeningStream[Any]) -> None:
         super().close()
@@ -98,5 +113,7 @@ class OpeningStream(Opening[S]):
 
     async def __anext__(self: OpeningStream[AsyncIterator[T]]) -> T:
         if self._stream is None:
-            self._stream = await self
+            self._opening = self._opening or asyncio.Lock()
+            async with self._opening:
+                self._stream = self._stream or await self
         return await self._stream.__anext__()

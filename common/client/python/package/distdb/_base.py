@@ -4,19 +4,26 @@ from __future__ import annotations
 
 import contextlib
 import copy
+import functools
 import json
 import os
-from collections.abc import ItemsView, Iterator, Mapping, Sequence, ValuesView
+import sys
+import warnings
+import weakref
+from collections.abc import Callable, ItemsView, Iterator, Mapping, Sequence, ValuesView
 from os import PathLike
-from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar, overload
 
-from . import _native
+from . import _callers, _native
 from ._errors import Error
+from ._log import logger
 from ._results import Entries, Entry, Event, Omitted
 
 if TYPE_CHECKING:
-    from typing_extensions import Self
+    from typing_extensions import Concatenate, ParamSpec, Self
 
+    P = ParamSpec("P")
+D = TypeVar("D")
 N = TypeVar("N")
 T = TypeVar("T")
 
@@ -30,6 +37,13 @@ class Wrapper(Generic[N]):
 
     def __init__(self, native: N) -> None:
         self._native = native
+
+    def __repr__(self) -> str:
+        module = type(self).__module__.removesuffix("._blocking")
+        return f"<{module}.{type(self).__name__} {self._describe()}>"
+
+    def _describe(self) -> str:
+        return str(self._native)
 
 
 class Client(Wrapper[_native.Client]):
@@ -84,6 +98,22 @@ def call(self: _native.Client, op: str, /, **fields: Any) -> _native.Task[str]:
     return self.call(json.dumps({**fields, "op": op}), is_fenced)
 
 
+def claiming(
+    start: Callable[Concatenate[_native.Client, P], T], waiting_task: Callable[[], object | None]
+) -> Callable[Concatenate[_native.Client, P], T]:
+    """Makes `start`, which waits for a lock, refuse one that the calling code itself holds.
+
+    `waiting_task` returns the asyncio task that is going to wait, or None if the wait blocks.
+    """
+
+    @functools.wraps(start)
+    def claim(self: _native.Client, /, *args: P.args, **kwargs: P.kwargs) -> T:
+        client = self.called_by(_callers.id_of(_callers.greenlet()), _callers.id_of(waiting_task()))
+        return start(client, *args, **kwargs)
+
+    return claim
+
+
 class Stream(Wrapper[_native.Stream[T]]):
     def close(self) -> None:
         """Ends the iteration, even one that waits in another thread or task."""
@@ -102,6 +132,15 @@ class Watch(Stream[Event]):
 
 
 class Follower(Wrapper[_native.Follower], Mapping[str, Entry]):
+    def __init__(self, native: _native.Follower) -> None:
+        super().__init__(native)
+        # The generation of the keys that `wait_changed` has last reported: to anybody, and to each
+        # thread, task or greenlet.
+        self._reported = native.first_generation
+        self._reported_to: weakref.WeakKeyDictionary[object, int] = weakref.WeakKeyDictionary()
+        # The revision of each unusable value that has been logged.
+        self._logged_revisions: dict[str, int] = {}
+
     def __getitem__(self, key: str) -> Entry:
         entry = self._native.get(key)
         if entry is None:
@@ -114,8 +153,69 @@ class Follower(Wrapper[_native.Follower], Mapping[str, Entry]):
     def __iter__(self) -> Iterator[str]:
         return (entry.key for entry in self.snapshot())
 
-    def __repr__(self) -> str:
-        return f"<Follower of {self._native.prefix!r}>"
+    @overload
+    def text(self, key: str) -> str | None: ...
+    @overload
+    def text(self, key: str, default: D) -> str | D: ...
+    def text(self, key: str, default: object = None) -> object:
+        """Returns the value of `key` as a str, or `default` if it is missing or not UTF-8."""
+        return self._setting(key, default, _native.parse_text, "text")
+
+    @overload
+    def flag(self, key: str) -> bool: ...
+    @overload
+    def flag(self, key: str, default: D) -> bool | D: ...
+    def flag(self, key: str, default: object = False) -> object:
+        """Returns the value of `key` as a bool, or `default` if it is missing or spells none.
+
+        True are `true`, `yes`, `on` and all numbers except zero. False are `false`, `no`, `off`,
+        zero, `null`, `~`, `[]`, `{}` and the empty value. Letter case and white space around the
+        value don't matter.
+        """
+        return self._setting(key, default, _native.parse_flag, "a flag")
+
+    @overload
+    def number(self, key: str) -> float | None: ...
+    @overload
+    def number(self, key: str, default: D) -> float | D: ...
+    def number(self, key: str, default: object = None) -> object:
+        """Returns the value of `key` as an int or float, or `default` if it is missing or neither.
+
+        The spellings are those of `distdbctl render --jinja`, such as `1_000`, `0x10`, `2.5e3`, and
+        `on` for 1.
+        """
+        return self._setting(key, default, _native.parse_number, "a number")
+
+    def json(self, key: str, default: object = None) -> Any:
+        """Returns the value of `key` parsed as JSON, or `default` if it is missing or not JSON."""
+        text = self._setting(key, None, _native.parse_json, "JSON")
+        return default if text is None else json.loads(text)
+
+    def _setting(
+        self, key: str, default: D, parse: Callable[[bytes], T | None], kind: str
+    ) -> T | D:
+        entry = self._native.get(key)
+        if entry is None:
+            return default
+        value = parse(entry.value)
+        if value is not None:
+            return value
+        if self._logged_revisions.get(key) != entry.mod_revision:
+            self._logged_revisions[key] = entry.mod_revision
+            logger.warning("the value of %r is not %s, so its default is used", key, kind)
+        return default
+
+    def _next_change(self, timeout: float | None) -> _native.Task[int | None]:
+        """Returns the task of `wait_changed`. Pass its result to `_report_change`."""
+        seen = self._reported_to.setdefault(_callers.innermost(), self._reported)
+        return self._native.wait_changed(seen, timeout)
+
+    def _report_change(self, generation: int | None) -> bool:
+        if generation is None:
+            return False
+        self._reported_to[_callers.innermost()] = generation
+        self._reported = max(self._reported, generation)
+        return True
 
     def snapshot(self) -> Entries:
         """Returns all entries as they are at one revision."""
@@ -156,6 +256,11 @@ class Follower(Wrapper[_native.Follower], Mapping[str, Entry]):
 
 
 class Guard(Wrapper[_native.Guard]):
+    def _describe(self) -> str:
+        if not self._native.is_open():
+            return "ended"
+        return "held" if self.is_held() else "not held"
+
     def is_held(self) -> bool:
         """Returns False once the cluster may no longer have this. It sends no request."""
         return self._native.is_held()
@@ -179,6 +284,16 @@ class Guard(Wrapper[_native.Guard]):
 
 
 class Leased(Guard):
+    # At the exit, Python may have cleared this module's names. The exit releases each guard itself.
+    def __del__(self, is_exiting: Callable[[], bool] = sys.is_finalizing) -> None:
+        if self._native.is_open() and not is_exiting():
+            self._on_collected()
+
+    def _on_collected(self) -> None:
+        message = f"{self!r} is released because nothing refers to it; use it in a `with` block"
+        self._native.discard()
+        warnings.warn(message, ResourceWarning, stacklevel=3, source=self)
+
     @property
     def lease(self) -> str:
         """The id of the lease. Keys that are put with it go when this ends."""
@@ -195,6 +310,12 @@ class Lease(Leased):
         """The id of the lease, as distdbctl prints it."""
         return self.lease
 
+    def _describe(self) -> str:
+        return f"{self.id} {super()._describe()}"
+
+    def _on_collected(self) -> None:
+        self._native.discard()
+
 
 class Lock(Leased):
     token: int
@@ -203,6 +324,9 @@ class Lock(Leased):
     def __init__(self, granted: tuple[_native.Guard, int]) -> None:
         self._native, self.token = granted
 
+    def _describe(self) -> str:
+        return f"{self._native.lock_name!r} token={self.token} {super()._describe()}"
+
 
 class Registration(Guard):
     key: str
@@ -210,6 +334,9 @@ class Registration(Guard):
 
     def __init__(self, registered: tuple[_native.Guard, str]) -> None:
         self._native, self.key = registered
+
+    def _describe(self) -> str:
+        return f"{self.key!r} {super()._describe()}"
 
 
 class Item(Leased):
@@ -220,6 +347,9 @@ class Item(Leased):
 
     def __init__(self, taken: tuple[_native.Guard, tuple[tuple[str, int], bytes]]) -> None:
         self._native, ((self.id, self.attempt), self.value) = taken
+
+    def _describe(self) -> str:
+        return f"{self.id} attempt={self.attempt} {super()._describe()}"
 
     @property
     def text(self) -> str:

@@ -7,7 +7,7 @@ import json
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Optional, TypeVar
 
-from . import _base, _blocks, _native
+from . import _base, _blocks, _gevent, _log, _native
 from ._errors import Closed
 from ._results import Changes, Event, Leader
 
@@ -20,6 +20,13 @@ T = TypeVar("T")
 R = TypeVar("R")
 
 
+def _wait(task: _native.Task[T]) -> T:
+    """Blocks until `task` has its result. Under gevent, the other greenlets run meanwhile."""
+    _log.start()
+    hub = _gevent.current_hub()
+    return task.wait() if hub is None else _gevent.wait(hub, task)
+
+
 def _opening(
     start: Callable[Concatenate[N, P], _native.Task[T]], wrap: Callable[[T], R]
 ) -> Callable[Concatenate[_base.Wrapper[N], P], R]:
@@ -27,7 +34,7 @@ def _opening(
 
     @functools.wraps(start)
     def method(self: _base.Wrapper[N], /, *args: P.args, **kwargs: P.kwargs) -> R:
-        return wrap(start(self._native, *args, **kwargs).wait())
+        return wrap(_wait(start(self._native, *args, **kwargs)))
 
     return method
 
@@ -50,7 +57,7 @@ class _Closing:
 class _Stream(_base.Stream[T], _Closing):
     def next(self, timeout: float | None = None) -> T:
         """Waits for the next item. Raises Timeout after `timeout` seconds, and loses nothing."""
-        return self._native.next(timeout).wait()
+        return _wait(self._native.next(timeout))
 
     def __iter__(self) -> Self:
         return self
@@ -71,7 +78,7 @@ class Watch(_Stream[Event], _base.Watch):
 
     def next_changes(self, timeout: float | None = None) -> Changes:
         """Waits for the events of the next revision, such as all of a transaction."""
-        return self._native.next_changes(timeout).wait()
+        return _wait(self._native.next_changes(timeout))
 
 
 class Observer(_Stream[Optional[Leader]]):
@@ -84,19 +91,25 @@ class Follower(_base.Follower, _Closing):
     Reads are local. During an outage, they return the last known entries.
     """
 
-    wait_changed = _waiting(_native.Follower.wait_changed)
+    def wait_changed(self, timeout: float | None = None) -> bool:
+        """Waits until the entries or `is_current()` have changed, and returns True.
+
+        A change since the previous call counts, so a loop misses none. Each thread, task or
+        greenlet that waits gets each change. Returns False after `timeout` seconds without one.
+        """
+        return self._report_change(_wait(self._next_change(timeout)))
 
 
 class _Guard(_base.Guard):
     release = _waiting(_native.Guard.release)
 
     def __enter__(self) -> Self:
-        _blocks.enter(self._native)
+        self._entered_by = _blocks.enter(self._native)
         return self
 
     def __exit__(self, _kind: object, error: BaseException | None, _traceback: object) -> None:
         with self._leaving(error) as task:
-            task.wait()
+            _wait(task)
 
 
 class _Leased(_Guard):
@@ -139,7 +152,7 @@ class Queue(_base.Wrapper[_native.Queue]):
 
 
 class Client(_base.Client, _Closing):
-    """A blocking client. Threads may share it, and it goes on working in a forked child.
+    """A blocking client. Threads and greenlets may share it, and it works in a forked child.
 
     A wait releases the GIL, and Ctrl-C ends it.
     """
@@ -161,10 +174,10 @@ class Client(_base.Client, _Closing):
     observe = _opening(_native.Client.observe, Observer)
     follow = _opening(_native.Client.follow, Follower)
     lease = _opening(_native.Client.lease, Lease)
-    lock = _opening(_native.Client.lock, Lock)
-    elect = _opening(_native.Client.elect, Lock)
+    lock = _opening(_base.claiming(_native.Client.lock, lambda: None), Lock)
+    elect = _opening(_base.claiming(_native.Client.elect, lambda: None), Lock)
     register = _opening(_native.Client.register, Registration)
-    once = _opening(_native.Client.once, Run)
+    once = _opening(_base.claiming(_native.Client.once, lambda: None), Run)
 
     def queue(self, name: str) -> Queue:
         """Returns the Queue `name`. It sends no request."""

@@ -5,6 +5,8 @@ from __future__ import annotations
 from contextvars import ContextVar
 from typing import TYPE_CHECKING
 
+from . import _callers
+
 if TYPE_CHECKING:
     from ._native import Guard
 
@@ -13,6 +15,14 @@ if TYPE_CHECKING:
 ENTERED: ContextVar[tuple[Guard, ...]] = ContextVar("distdb.entered", default=())
 
 
-def enter(guard: Guard) -> None:
-    """Lets `guard` fence the writes of this context, and of the tasks that it starts."""
+def enter(guard: Guard) -> object:
+    """Lets `guard` fence the writes of this context, and of the tasks that it starts.
+
+    Raises unless the guard is held, and no other block has entered it. Keep the result during the
+    block, so that no other greenlet or task gets the id of the caller.
+    """
+    greenlet = _callers.greenlet()
+    task = _callers.task()
+    guard.enter(_callers.id_of(greenlet), _callers.id_of(task))
     ENTERED.set((*(outer for outer in ENTERED.get() if outer.is_open()), guard))
+    return greenlet, task

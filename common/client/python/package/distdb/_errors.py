@@ -11,7 +11,8 @@ class Error(Exception):
     """An operation has failed.
 
     `code` names the cause: an error code of the protocol, or one of "no_daemon", "disconnected",
-    "protocol", "configuration", "closed", "inherited", "empty" and "already_done".
+    "protocol", "configuration", "closed", "entered", "deadlock", "inherited", "empty" and
+    "already_done".
 
     `applied` says whether a write took effect: "no", "yes" or "unknown". Repeat a write only after
     "no", or with `once`.

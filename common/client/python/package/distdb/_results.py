@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import warnings
 from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Any, Literal
@@ -23,6 +24,19 @@ class Entry:
     """Whether `get` has found concurrent values in causal mode. `value` is then only one."""
     siblings: tuple[bytes, ...] = ()
     """All values of a conflict, or the elements of a set."""
+
+    def __bool__(self) -> bool:
+        """Returns True, because the key exists. Warns if the value spells false."""
+        # The extension module imports this one while it is loaded.
+        from ._native import parse_flag
+
+        if self.value and parse_flag(self.value) is False:
+            message = (
+                "an Entry is true even though its value spells false; to read a setting, call a "
+                "follower's flag(key, default), and to test for a key, write `is not None`"
+            )
+            warnings.warn(message, stacklevel=2)
+        return True
 
     @property
     def text(self) -> str:

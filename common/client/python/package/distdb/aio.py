@@ -15,7 +15,7 @@ import json
 from collections.abc import AsyncIterator, Callable, Coroutine
 from typing import TYPE_CHECKING, Any, Optional, TypeVar
 
-from . import _base, _blocks, _native
+from . import _base, _blocks, _callers, _native
 from ._asyncio import Opening, OpeningStream, result_of
 from ._errors import Closed
 from ._results import Changes, Event, Leader
@@ -68,7 +68,7 @@ def _opening(
         async def opened() -> R:
             return wrap(await result_of(start(self._native, *args, **kwargs)))
 
-        return Opening(opened())
+        return Opening(opened(), start.__name__)
 
     return method
 
@@ -84,7 +84,7 @@ def _streaming(
     @functools.wraps(start)
     def method(self: _base.Wrapper[N], /, *args: P.args, **kwargs: P.kwargs) -> OpeningStream[S]:
         # The task starts now, not at the first `await`, which may come many changes later.
-        return OpeningStream(opened(start(self._native, *args, **kwargs)))
+        return OpeningStream(opened(start(self._native, *args, **kwargs)), start.__name__)
 
     return method
 
@@ -141,14 +141,20 @@ class Observer(_Stream[Optional[Leader]]):
 class Follower(_base.Follower, _Closing):
     """A `distdb.Follower` for asyncio. Reads are local, and need no `await`."""
 
-    wait_changed = _waiting(_native.Follower.wait_changed)
+    async def wait_changed(self, timeout: float | None = None) -> bool:
+        """Waits until the entries or `is_current()` have changed, and returns True.
+
+        A change since the previous call counts, so a loop misses none. Each thread, task or
+        greenlet that waits gets each change. Returns False after `timeout` seconds without one.
+        """
+        return self._report_change(await result_of(self._next_change(timeout)))
 
 
 class _Guard(_base.Guard):
     release = _waiting(_native.Guard.release)
 
     async def __aenter__(self) -> Self:
-        _blocks.enter(self._native)
+        self._entered_by = _blocks.enter(self._native)
         return self
 
     async def __aexit__(self, _kind: object, error: BaseException | None, _trace: object) -> None:
@@ -216,10 +222,10 @@ class Client(_base.Client, _Closing):
     observe = _streaming(_native.Client.observe, Observer)
     follow = _opening(_native.Client.follow, Follower)
     lease = _opening(_native.Client.lease, Lease)
-    lock = _opening(_native.Client.lock, Lock)
-    elect = _opening(_native.Client.elect, Lock)
+    lock = _opening(_base.claiming(_native.Client.lock, _callers.task), Lock)
+    elect = _opening(_base.claiming(_native.Client.elect, _callers.task), Lock)
     register = _opening(_native.Client.register, Registration)
-    once = _opening(_native.Client.once, Run)
+    once = _opening(_base.claiming(_native.Client.once, _callers.task), Run)
 
     def queue(self, name: str) -> Queue:
         """Returns the Queue `name`. It sends no request."""
