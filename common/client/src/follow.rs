@@ -177,11 +177,11 @@ macro_rules! read_methods {
             self.setting(key, |text| Some(text.to_owned())).unwrap_or_else(|| default.to_owned())
         }
 
-        /// Returns the value of `key` as a boolean, with the spellings of `distdbctl render --jinja`.
+        /// Returns the value of `key` as a boolean, spelled as for `distdbctl render --jinja`.
         ///
         /// `true`, `yes`, `on` and all numbers except zero are true. `false`, `no`, `off`, zero,
-        /// `null`, `~`, `[]`, `{}` and the empty value are false. Letter case and white space around
-        /// the value don't matter. Returns `default` if the key is missing, or has another value.
+        /// `null`, `~`, `[]`, `{}` and the empty value are false. Letter case and surrounding white
+        /// space don't matter. Returns `default` if the key is missing, or has another value.
         pub fn flag(&self, key: &str, default: bool) -> bool {
             self.setting(key, distdb_protocol::client::setting::flag).unwrap_or(default)
         }

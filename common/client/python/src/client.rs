@@ -83,7 +83,7 @@ impl Client {
         Task::spawn(py, work(fence.apply(py, &self.rust_client())?))
     }
 
-    /// Returns the caller's blocks that would keep `claim` waiting. A limited `wait` ends by itself.
+    /// Returns the caller's blocks that would keep `claim` waiting, unless `wait` is a limit.
     fn own_blocks(
         &self,
         py: Python<'_>,

@@ -8,10 +8,11 @@ import textwrap
 
 import pytest
 
-from nodes import PATIENCE, eventually, python
+from nodes import PATIENCE, SLOWNESS, eventually, python
 
 # No lease may expire during a test, and a request that waits for its timeout fails the test.
 LONG = 10 * PATIENCE
+PATCH = "import gevent.monkey; gevent.monkey.patch_all()\n"
 
 
 @pytest.fixture
@@ -89,7 +90,20 @@ def test_the_requests_of_one_gevent_worker_share_a_lock(db, node, gunicorn, back
     assert node.claims("job") == 0
 
 
-@pytest.mark.parametrize("patch", ["", "import gevent.monkey; gevent.monkey.patch_all()\n"])
+def test_a_lost_lock_is_logged_under_monkey_patching(start):
+    *command, source = python(f"""
+        import logging
+        logging.basicConfig(stream=sys.stdout, format="%(name)s: %(message)s")
+        lock = db.lock("job", {9 * SLOWNESS})
+        db.call("lease_revoke", lease=lock.lease)
+        sys.stdin.read()
+        """)
+    program = start([*command, PATCH + source])
+    assert program.line().startswith('distdb: the lock "job" is lost')
+    assert program.finish() == (0, "", "")
+
+
+@pytest.mark.parametrize("patch", ["", PATCH], ids=["plain", "patched"])
 def test_greenlets_wait_together_and_can_be_killed(node, start, patch):
     *command, source = python(f"""
         import gevent

@@ -9,7 +9,9 @@ import threading
 
 def greenlet() -> object | None:
     """Returns the current greenlet, unless it is the main one of its thread."""
-    getcurrent = getattr(sys.modules.get("greenlet"), "getcurrent", None)
+    module = sys.modules.get("greenlet")
+    # Another thread may be in the middle of importing the module.
+    getcurrent = module and getattr(module, "getcurrent", None)
     current = getcurrent and getcurrent()
     return None if current is None or current.parent is None else current
 

@@ -63,7 +63,8 @@ os.register_at_fork(after_in_child=_forget_parents_waiters)
 def current_hub() -> Any:
     """Returns the hub to which this code can yield, or None if its thread runs no gevent."""
     # The public `gevent.get_hub` would create a hub in every thread that makes a request.
-    find_hub = getattr(sys.modules.get("gevent._hub_local"), "get_hub_if_exists", None)
+    module = sys.modules.get("gevent._hub_local")
+    find_hub = module and getattr(module, "get_hub_if_exists", None)
     hub = find_hub and find_hub()
     return None if hub is None or hub is sys.modules["greenlet"].getcurrent() else hub
 
