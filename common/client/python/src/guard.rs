@@ -38,6 +38,7 @@ enum Outcome {
     Complete,
     Fail,
     Release,
+    Postpone,
     /// Python has collected the guard without ending it.
     Collected,
 }
@@ -113,10 +114,13 @@ impl Held {
             (Self::Lease(lease), _) => lease.revoke().await,
             (Self::Lock(lock), _) => lock.unlock().await,
             (Self::Once(run), Outcome::Complete) => run.complete().await,
-            (Self::Once(run), Outcome::Fail | Outcome::Release) => run.release().await,
+            (Self::Once(run), Outcome::Fail | Outcome::Release | Outcome::Postpone) => {
+                run.release().await
+            }
             (Self::Item(item), Outcome::Complete) => item.complete().await,
             (Self::Item(item), Outcome::Fail) => item.fail().await,
             (Self::Item(item), Outcome::Release) => item.release().await,
+            (Self::Item(item), Outcome::Postpone) => item.postpone().await,
             (Self::Registration(registration), _) => registration.close().await,
         }
     }
@@ -269,7 +273,7 @@ impl Guard {
     }
 
     fn end(&self, py: Python<'_>, outcome: Outcome) -> PyResult<Task> {
-        if outcome == Outcome::Release && !self.is_open() {
+        if matches!(outcome, Outcome::Release | Outcome::Postpone) && !self.is_open() {
             return Task::new(py, async { Ok(()) });
         }
         let reply = self.request_end(outcome)?;
@@ -362,11 +366,14 @@ impl Guard {
         self.end(py, Outcome::Complete)
     }
 
-    /// Returns the item to its queue, and uses one of its tries.
-    ///
-    /// After its last try, the item moves to the queue NAME.failed.
+    /// Ends the guard after its work has failed. A queue item uses one of its tries.
     fn fail(&self, py: Python<'_>) -> PyResult<Task> {
         self.end(py, Outcome::Fail)
+    }
+
+    /// Like `release`, but a queue item is also delayed.
+    fn postpone(&self, py: Python<'_>) -> PyResult<Task> {
+        self.end(py, Outcome::Postpone)
     }
 
     /// Gives this up, and waits until the cluster knows. A second call does nothing.

@@ -23,6 +23,7 @@ mod fence;
 mod follower;
 mod fork;
 mod guard;
+mod item;
 mod log;
 mod queue;
 mod registration;
@@ -32,6 +33,7 @@ mod setting;
 mod stream;
 mod task;
 mod txn;
+mod worker;
 
 // The GIL keeps `os.fork` from copying one of this module's mutexes while it is locked. The module
 // `fork` does that for those that other threads lock.
@@ -50,6 +52,7 @@ mod _native {
         stream::Stream,
         task::{Task, Wakeups},
         txn::{Compare, Op},
+        worker::Worker,
     };
 
     #[pymodule_init]

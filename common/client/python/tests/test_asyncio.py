@@ -158,7 +158,7 @@ async def test_a_cancelled_worker_returns_its_item_uncounted(adb):
     worker = asyncio.create_task(work())
     await is_working.wait()
     await cancel(worker)
-    async with jobs.take(wait=0) as item:
+    async with jobs.take(wait=PATIENCE) as item:
         assert item.attempt == 1
 
 

@@ -12,7 +12,9 @@ import pytest
 import distdb
 from nodes import BIN, PACKAGE, PATIENCE, python
 
-*PROGRAMS, FIXTURE = re.findall(r"```python\n(.*?)```", (PACKAGE / "README.md").read_text(), re.S)
+SOURCES = re.findall(r"```python\n(.*?)```", (PACKAGE / "README.md").read_text(), re.S)
+[SERVICE] = [source for source in SOURCES if ".work(" in source]
+*PROGRAMS, FIXTURE = [source for source in SOURCES if source != SERVICE]
 
 
 def lines_until(program, *wanted):
@@ -47,6 +49,18 @@ def test_the_example_follows_flags_and_hands_over_its_leadership(db, start):
 def test_a_program_of_the_readme_prints_what_its_comments_say(start, source):
     expected = "".join(line + "\n" for line in re.findall(r"print\(.*\)  # (.*)", source))
     assert start([sys.executable, "-c", source]).finish() == (0, expected, "")
+
+
+def test_the_service_of_the_readme_works_until_sigterm(db, start):
+    assert len(SERVICE.splitlines()) < 30
+    db.put("flags/shout", "true")
+    service = start([sys.executable, "-c", SERVICE])
+    db.queue("mails").push("Ada")
+    assert service.line() == "HELLO Ada"
+    assert len(db.list("services/mailer/")) == 1
+    service.process.send_signal(signal.SIGTERM)
+    assert service.finish() == (0, "", "")
+    assert [*db.list("services/"), *db.list("queue/mails/items/")] == []
 
 
 def test_the_fixture_of_the_readme_gives_a_test_its_own_node(tmp_path):

@@ -48,7 +48,7 @@ def test_an_interruption_returns_the_item_uncounted(db, interruption):
     jobs.push("work")
     with pytest.raises(interruption), jobs.take(tries=1):
         raise interruption
-    with jobs.take(wait=0) as item:
+    with jobs.take(wait=PATIENCE) as item:
         assert item.attempt == 1
 
 

@@ -26,6 +26,8 @@ if TYPE_CHECKING:
 D = TypeVar("D")
 N = TypeVar("N")
 T = TypeVar("T")
+# The guard, then the id, attempt and value, and then the queue's name and the number of tries.
+TakenItem = tuple[_native.Guard, tuple[tuple[tuple[str, int], bytes], tuple[str, int]]]
 
 
 class Closable(Protocol):
@@ -280,7 +282,7 @@ class Guard(Wrapper[_native.Guard]):
         has_failed = guard.is_open() and isinstance(error, Exception)
         # The block's own exception says more than a failed release, whose lease expires anyway.
         with contextlib.suppress(Error):
-            yield guard.fail() if has_failed else guard.release()
+            yield guard.fail() if has_failed else guard.postpone()
 
 
 class Leased(Guard):
@@ -345,8 +347,11 @@ class Item(Leased):
     attempt: int
     """Which try this is, from 1."""
 
-    def __init__(self, taken: tuple[_native.Guard, tuple[tuple[str, int], bytes]]) -> None:
-        self._native, ((self.id, self.attempt), self.value) = taken
+    _has_failed = False
+    _has_logged_error = False
+
+    def __init__(self, taken: TakenItem) -> None:
+        self._native, (((self.id, self.attempt), self.value), (self._queue, self._tries)) = taken
 
     def _describe(self) -> str:
         return f"{self.id} attempt={self.attempt} {super()._describe()}"
@@ -355,3 +360,53 @@ class Item(Leased):
     def text(self) -> str:
         """The value as text. Raises UnicodeDecodeError if it is not UTF-8."""
         return self.value.decode()
+
+    @contextlib.contextmanager
+    def _leaving(self, error: BaseException | None) -> Iterator[_native.Task[None]]:
+        # The caller gets the error too, so it need not reach stderr if logging is not configured.
+        if isinstance(error, Exception) and self._native.is_open() and logger.hasHandlers():
+            self._log_failure(error)
+        with super()._leaving(error) as task:
+            yield task
+
+    def _fail(self) -> _native.Task[None]:
+        task = self._native.fail()
+        self._has_failed = True
+        if logger.hasHandlers():
+            self._log_failure(None)
+        return task
+
+    @contextlib.contextmanager
+    def _handled_by(self, worker: _native.Worker) -> Iterator[None]:
+        """Reports the success of the work on this item to `worker`, or logs its Exception."""
+        try:
+            yield
+        except Exception as error:
+            if not self._has_logged_error:
+                self._log_failure(error)
+        else:
+            if not self._has_failed:
+                worker.on_success()
+
+    def _log_failure(self, error: Exception | None) -> None:
+        self._has_logged_error = error is not None
+        message = "item %s of the queue %s failed, in attempt %d of %d"
+        details = (self.id, self._queue, self.attempt, self._tries)
+        logger.warning(message, *details, exc_info=error)
+
+
+class Queue(Wrapper[_native.Queue]):
+    def stop(self) -> None:
+        """Ends each call of `work` on this object after its current item, and does not wait.
+
+        Any thread, or a signal handler, may call this. Later calls of `work` return at once, so a
+        stop can't come too early. To work again, get another object from `Client.queue`.
+        """
+        self._native.stop()
+
+    def _worker(
+        self, handler: object, ttl: float, tries: int, retry_after: float | None
+    ) -> _native.Worker:
+        if not callable(handler):
+            raise TypeError(f"the handler must be a function of an item, not {handler!r}")
+        return self._native.worker(ttl, tries, retry_after)

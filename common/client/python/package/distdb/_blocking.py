@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import inspect
 import json
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Optional, TypeVar
@@ -134,21 +135,64 @@ class Item(_Leased, _base.Item):
     """An item of a queue. It is removed if its `with` block raises no exception.
 
     An exception returns the item and uses one of its tries. Ctrl-C and SystemExit use none.
+    Either way, the item is delayed.
     """
 
     complete = _waiting(_native.Guard.complete)
-    fail = _waiting(_native.Guard.fail)
+
+    def fail(self) -> None:
+        """Returns the item to its queue after a delay, and uses one of its tries.
+
+        After its last try, the item moves to the queue NAME.failed.
+        """
+        _wait(self._fail())
 
 
 class Registration(_Guard, _base.Registration):
     """The entry of a service's instance. It is restored after an outage, until it is released."""
 
 
-class Queue(_base.Wrapper[_native.Queue]):
+class Queue(_base.Queue):
     """A work queue, the same as that of `distdbctl queue`. Each item is done at least once."""
 
     push = _waiting(_native.Queue.push)
     take = _opening(_native.Queue.take, Item)
+
+    def work(
+        self,
+        handler: Callable[[Item], object],
+        *,
+        ttl: float = 10.0,
+        tries: int = 5,
+        retry_after: float | None = None,
+    ) -> None:
+        """Calls `handler` with one Item after the other, in its `with` block, until `stop()`.
+
+        An Exception is logged to the logger `distdb`, and the worker goes on. After more than five
+        failures in a row, it pauses between items: for 2 seconds, doubling up to a minute. It waits
+        through outages, and writes nothing while it is idle. The options are those of `take`.
+        """
+        if inspect.iscoroutinefunction(handler):
+            raise TypeError(_NEEDS_ASYNCIO)
+        worker = self._worker(handler, ttl, tries, retry_after)
+        while (taken := _wait(worker.next())) is not None:
+            item = Item(taken)
+            with item._handled_by(worker), item:
+                try:
+                    _refuse_coroutine(handler(item))
+                except Exception:
+                    _wait(worker.hold_failed_item())
+                    raise
+
+
+_NEEDS_ASYNCIO = "an async handler needs a queue of distdb.aio.Client"
+
+
+def _refuse_coroutine(result: object) -> None:
+    """Keeps an item from counting as done if its handler has only created a coroutine."""
+    if inspect.iscoroutine(result):
+        result.close()
+        raise TypeError(_NEEDS_ASYNCIO)
 
 
 class Client(_base.Client, _Closing):

@@ -8,7 +8,7 @@ from typing import Any, Generic, Literal, TypeVar, final
 
 from typing_extensions import TypeAlias
 
-from ._base import Leased
+from ._base import Leased, TakenItem
 from ._errors import Error
 from ._results import Changes, Entries, Entry, Event, Leader, Omitted, TxnResult
 
@@ -23,6 +23,7 @@ __all__ = [
     "Stream",
     "Task",
     "Wakeups",
+    "Worker",
     "next_log_record",
     "parse_flag",
     "parse_json",
@@ -191,6 +192,7 @@ class Guard:
     def wait_lost(self, timeout: float | None = None) -> Task[Error | None]: ...
     def complete(self) -> Task[None]: ...
     def fail(self) -> Task[None]: ...
+    def postpone(self) -> Task[None]: ...
     def release(self) -> Task[None]: ...
 
 @final
@@ -205,7 +207,15 @@ class Queue:
         wait: float | None = None,
         tries: int = 5,
         retry_after: float | None = None,
-    ) -> Task[tuple[Guard, tuple[tuple[str, int], bytes]]]: ...
+    ) -> Task[TakenItem]: ...
+    def worker(self, ttl: float, tries: int, retry_after: float | None) -> Worker: ...
+    def stop(self) -> None: ...
+
+@final
+class Worker:
+    def next(self) -> Task[TakenItem | None]: ...
+    def hold_failed_item(self) -> Task[None]: ...
+    def on_success(self) -> None: ...
 
 @final
 class Compare:

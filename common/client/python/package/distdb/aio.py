@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import functools
+import inspect
 import json
 from collections.abc import AsyncIterator, Callable, Coroutine
 from typing import TYPE_CHECKING, Any, Optional, TypeVar
@@ -181,21 +182,51 @@ class Run(_Leased, _base.Lock):
 
 
 class Item(_Leased, _base.Item):
-    """A `distdb.Item` for `async with`. A cancellation returns it, and uses none of its tries."""
+    """A `distdb.Item` for `async with`. A cancellation delays it, and uses none of its tries."""
 
     complete = _waiting(_native.Guard.complete)
-    fail = _waiting(_native.Guard.fail)
+
+    async def fail(self) -> None:
+        """Returns the item to its queue after a delay, and uses one of its tries.
+
+        After its last try, the item moves to the queue NAME.failed.
+        """
+        await result_of(self._fail())
 
 
 class Registration(_Guard, _base.Registration):
     """A `distdb.Registration` for `async with`."""
 
 
-class Queue(_base.Wrapper[_native.Queue]):
+class Queue(_base.Queue):
     """A `distdb.Queue` for asyncio."""
 
     push = _waiting(_native.Queue.push)
     take = _opening(_native.Queue.take, Item)
+
+    async def work(
+        self,
+        handler: Callable[[Item], object],
+        *,
+        ttl: float = 10.0,
+        tries: int = 5,
+        retry_after: float | None = None,
+    ) -> None:
+        """Awaits `handler` for one Item after the other until `stop()`, as `distdb.Queue.work`.
+
+        For several items at a time, run this in several tasks. A cancellation ends it at once.
+        """
+        worker = self._worker(handler, ttl, tries, retry_after)
+        while (taken := await result_of(worker.next())) is not None:
+            item = Item(taken)
+            with item._handled_by(worker):
+                async with item:
+                    try:
+                        if inspect.isawaitable(result := handler(item)):
+                            await result
+                    except Exception:
+                        await result_of(worker.hold_failed_item())
+                        raise
 
 
 class Client(_base.Client, _Closing):
