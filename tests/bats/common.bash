@@ -255,6 +255,11 @@ wait_for() {
     ctl --node "$node" wait "$@" >/dev/null
 }
 
+# Waits for two members on an old release's data. One that has had a gateway waits 30 s for it first.
+wait_for_raise() {
+    wait_for "$1" members=2 --timeout $((30 + WAIT_SECONDS_MAX))s
+}
+
 # Stores N keys, key00001 and so on, through one node.
 fill() {
     local node=$1 count=$2

@@ -163,7 +163,7 @@ open_data_directories() {
     [ "$version" -lt 3 ] || eventually has_zone node1 node2 "$(<node2.zone)"
     reopen node2 --join "$(address node1)"
     # They connect only if each proves the key that the other has stored.
-    wait_for node1 members=2
+    wait_for_raise node1
     wait_for node2 members=2
     answers_as_recorded node1 durable members
     answers_as_recorded node2 durable members

@@ -23,7 +23,11 @@ mode=raft
         tar --extract --gzip --no-same-owner --file "$root/tests/compat/releases/${pair%=*}/data.tar.gz"
         data_dir=$PWD/data-node1 start_node node1 --moved
         data_dir=$PWD/data-node2 start_node node2 --moved --join "$(address node1)"
-        wait_for node1 members=2
+        if [ "${pair%=*}" = ff1e7f8f ]; then
+            awaits_gateway() { [[ $(of node1 status reason) == *'waits up to 30 s for its gateway' ]]; }
+            eventually awaits_gateway
+        fi
+        wait_for_raise node1
         eventually ctl --node node1 put raised yes
         [ "$(grep -c '30 days' "$dir/node1.log")" = "${pair#*=}" ]
         : >"$dir/node1.log"

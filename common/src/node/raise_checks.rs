@@ -130,7 +130,12 @@ impl Node {
             if let Some(exposure) = self.raise_checks.exposures.get(&id) {
                 reported.push((name, exposure));
             } else if id == self.config.node || self.is_connected(id) {
-                return Err(not_yet(format!("{name} has yet to report who uses its socket")));
+                let mut message = format!("{name} has yet to report who uses its socket");
+                if has_had_open_gateway(raft_mode, id) {
+                    let seconds = KNOWN_GATEWAY_TIME.as_secs();
+                    message += &format!(", because it waits up to {seconds} s for its gateway");
+                }
+                return Err(not_yet(message));
             } else if self.may_be_harmed(raft_mode, id, name) {
                 absent.push(name.as_str());
             }
