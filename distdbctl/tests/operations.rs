@@ -189,7 +189,7 @@ impl<'a> OperationsSourceReader<'a> {
             "bool" => "boolean",
             "u32" | "u64" | "usize" | "i32" | "i64" | "f64" | "NonZeroU64" | "Duration" => "number",
             "String" | "Box<str>" | "Key" | "Context" | "TextBytes" | "Base64Bytes" => "string",
-            "Binary" => "string",
+            "Binary" | "QueueKeys" => "string",
             "InvitationId" | "LeaseId" | "NodeId" | "ClusterId" | "NodeName" => "string",
             "Id" => "string or number",
             "Acks" => "number, `majority` or `all`",

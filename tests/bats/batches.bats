@@ -1,5 +1,5 @@
 #!/usr/bin/env bats
-# Plain puts that arrive together share a log entry, and nothing else.
+# Puts that arrive together share a log entry, and nothing else.
 
 load common
 

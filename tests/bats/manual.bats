@@ -66,6 +66,8 @@ mode=raft
     for written in "${examples[@]}"; do
         ctl put name alice
         example=${written/5f0c93e1a7b2d648/$invitation}
+        [[ $example != *queue_finish* ]] || example=$(tail -n 1 answered |
+            jq -c --argjson example "$example" '$example + (.result.item | {lease, revision})')
         # A watch goes on until it is cancelled.
         printf '%s\n' "$example" '{"op":"cancel","target":7}' | say node1 >answers
         # The first piece holds all of a backup that is so small.

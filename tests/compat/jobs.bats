@@ -45,7 +45,7 @@ start_nodes() {
     [ "$(cat runs)" = "$(seq 10)" ]
 }
 
-@test "queue: workers of both versions do each item once, although first tries fail" {
+work_together() {
     cat >item <<'SCRIPT'
 #!/bin/bash
 item=$(cat)
@@ -67,6 +67,30 @@ SCRIPT
     [ "$(cut -d ' ' -f 1 'done' | sort -n)" = "$(seq 60)" ]
     [ "$(cut -d ' ' -f 2 'done' | sort -u | xargs)" = 'new old' ]
     nobody_met
+}
+
+finalize() {
+    kill_node node1
+    start_node node1
+    eventually ctl upgrade finalize
+}
+
+@test "queue: workers of both versions do each item once, although first tries fail" {
+    work_together
+}
+
+@test "queue: workers of both versions do each item once, also at cluster version 7" {
+    finalize
+    work_together
+}
+
+@test "queue: each version repeats the other's push with --once, across upgrade finalize" {
+    "$old" queue push jobs a --once first
+    "$new" queue push jobs b --once second
+    finalize
+    "$new" queue push jobs a --once first
+    "$old" queue push jobs b --once second
+    [ "$("$new" queue list jobs | cut -f 4 | xargs)" = 'a b' ]
 }
 
 @test "queue: the released worker leaves a delayed item alone" {

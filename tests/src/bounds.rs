@@ -85,6 +85,7 @@ impl Bounds<'_> {
             | "progress" | "member_urls" => self.of_ranges(op),
             "etcd_auth" | "etcd_auth_change" => self.of_accounts(op),
             "put_many" => self.put_many(),
+            _ if op.starts_with("queue_") => self.of_queues(op),
             "watch" => Request::Watch(Watch {
                 selection: self.selection(),
                 from: self.maybe_number(),

@@ -22,7 +22,9 @@ use distdb_protocol::value::Value;
 use distdb_store::kv::accounts::Row;
 use distdb_store::kv::agents::{self, AgentEnrolRequest, AgentSharedSecret};
 use distdb_store::kv::command::{Command, Origin, Proposal, Tag};
-use distdb_store::kv::outcome::{Distrust, OpOutcome, Outcome, Refused, Rows, StepOutcome};
+use distdb_store::kv::outcome::{
+    Distrust, ItemClaim, OpOutcome, Outcome, Refused, Rows, StepOutcome,
+};
 use distdb_store::kv::state::part::Part;
 use distdb_store::kv::store::{Head, Item};
 
@@ -389,4 +391,28 @@ fn outcomes_of_the_data_model_keep_their_bytes() {
     ] {
         assert_eq!(hex(&outcome), expected.replace(' ', ""), "{outcome:?}");
     }
+}
+
+#[test]
+fn the_operations_on_queues_keep_their_bytes() {
+    for (line, expected) in [
+        (r#"{"op":"queue_push","queue":"q","value":"v"}"#, "2a 0171 0176"),
+        (
+            r#"{"op":"queue_take","queue":"q","ttl_ms":100,"worker":"w","woken":["a"]}"#,
+            "2b 0171 64 0177 00 010161",
+        ),
+        (
+            r#"{"op":"queue_finish","queue":"q","item":"1","lease":"7","revision":3,
+                "outcome":"failed","move_to":"f"}"#,
+            "2c 0171 0131 07 03 02 00 010166",
+        ),
+    ] {
+        let request = Call::parse(line.as_bytes()).expect(line).request;
+        assert_command(Command::Asked(request), &format!("00 {expected}"));
+    }
+    assert_eq!(hex(&Outcome::Pushed { number: 1, revision: 3 }), "180203");
+    let claim =
+        ItemClaim { id: "1".into(), attempt: 1, lease: LeaseId(7), revision: 3, value: None };
+    assert_eq!(hex(&Outcome::Taken(Some(claim))), "1901013102070300");
+    assert_eq!(hex(&Outcome::Refused(Refused::ItemLost)), "031f");
 }

@@ -202,8 +202,12 @@ macro_rules! queue_methods {
             }
 
             $($async)? fn end(self, stored: Result<(), Error>) -> Result<(), Error> {
-                // If this fails, the lease expires by itself.
-                let _ = self.lease.revoke()$($await)*;
+                if self.job.has_ended_lease() {
+                    self.lease.forget();
+                } else {
+                    // If this fails, the lease expires by itself.
+                    let _ = self.lease.revoke()$($await)*;
+                }
                 stored
             }
         }

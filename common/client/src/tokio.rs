@@ -11,6 +11,7 @@
 //! # }
 //! ```
 
+mod cleanup;
 mod driver;
 mod fence;
 mod follow;

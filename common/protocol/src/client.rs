@@ -40,7 +40,6 @@ pub mod lease;
 pub mod leased_key;
 pub mod lock;
 #[doc(hidden)] // Only for distdb's own clients.
-pub mod name;
 #[doc(hidden)] // Only for distdb's own clients.
 pub mod observe;
 #[doc(hidden)] // Only for distdb's own clients.

@@ -201,7 +201,7 @@ impl Protocol for RaftMode {
         self.follow_raft(now, SendTiming::after_save(effects.saving), effects);
         self.as_leader(effects).close_batch();
         self.replica.note_contact(now);
-        if self.leadership.has_work(now, &self.replica) {
+        if self.clients.take_resumed() || self.leadership.has_work(now, &self.replica) {
             self.timers.set_by(RaftModeTimer::Continue, now);
         }
         if self.raft().lacking() > 0 && self.raft().may_lag(now) {

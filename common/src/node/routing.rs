@@ -60,6 +60,7 @@ impl Node {
                 by_consensus(self)
             }
             R::MemberUrls(_) | R::PutMany(_) | R::TransactFenced(_) => by_consensus(self),
+            R::QueuePush(_) | R::QueueTake(_) | R::QueueFinish(_) => by_consensus(self),
             R::LeaseGrant(_) | R::LeaseRevoke(_) | R::LeaseKeepAlive(_) => by_consensus(self),
             R::LeaseGrantUnlogged(_) | R::LeaseKeepAliveUnlogged(_) => by_consensus(self),
             R::LeaseShow(_) | R::LeaseList(_) | R::Leader(_) => by_consensus(self),

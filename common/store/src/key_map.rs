@@ -356,6 +356,9 @@ mod tests {
                 let bounds = KeyBounds { start: from, end, is_text_only: true };
                 let within = || model.range(start.clone()..).filter(|(key, _)| key.as_str() < "025");
                 prop_assert!(map.walk_where(bounds, true, |_| true).eq(within().rev()));
+                for rank in [0, 1, 700, within().count()] {
+                    prop_assert_eq!(map.nth(bounds, rank), within().nth(rank).map(|row| row.0));
+                }
                 let newer = map.walk_where(bounds, false, |summary| summary.modified > 99);
                 prop_assert!(newer.eq(within().filter(|(_, value)| **value > 99)));
                 let (ours, sum) = (map.summary(bounds), within().map(|row| u64::from(*row.1)).sum());

@@ -7,6 +7,7 @@ pub mod accounts;
 pub mod agents;
 pub mod batch;
 pub mod command;
+mod free_items;
 pub mod history;
 pub mod journal;
 pub mod lease;

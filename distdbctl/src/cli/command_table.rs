@@ -50,6 +50,7 @@ use crate::cmd::jobs::exec::ExecArgs;
 use crate::cmd::jobs::leader::{self, LeaderArgs};
 use crate::cmd::jobs::lock::LockArgs;
 use crate::cmd::jobs::once::OnceArgs;
+use crate::cmd::jobs::queue;
 use crate::cmd::jobs::queue::flags::QueueCommand;
 use crate::cmd::jobs::register::RegisterArgs;
 use crate::cmd::jobs::render::RenderArgs;
@@ -275,6 +276,7 @@ impl Command {
             Self::Lease(LeaseCommand::Revoke { id, once, if_exists }) => {
                 Ok(lease::revoke(id).once(once).if_exists(if_exists))
             }
+            Self::Queue(QueueCommand::Push(push)) => queue::push_in_batch(&push),
             Self::Leader(leader) => leader::leader(&leader),
             Self::Wait(wait) => wait::wait(&wait),
             Self::Status(status) if !status.all => Ok(status::status()),

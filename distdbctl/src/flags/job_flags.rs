@@ -1,8 +1,8 @@
 //! The arguments that `once`, `queue`, `register`, `render` and `exec` share.
 
 use clap::Args as ClapArgs;
-use distdb_protocol::client::name;
 use distdb_protocol::ops::keys::Read;
+use distdb_protocol::ops::name;
 
 use crate::flags::FreshnessFlags;
 
@@ -28,7 +28,7 @@ impl FirstReadFlags {
 
 /// Parses the name of a job, queue or service.
 pub(crate) fn name(text: &str) -> Result<String, String> {
-    name::check(text).map(|()| text.to_owned()).map_err(|error| error.to_string())
+    name::check(text).map(|()| text.to_owned()).map_err(|failure| failure.message)
 }
 
 /// Parses a shell command. An empty one, as from an unset variable, is refused because it would

@@ -7,6 +7,7 @@ use distdb_protocol::ops::keys::{Compact, Diff, History, Incr, PrefixHistory, Pu
 use distdb_protocol::ops::locks::{
     Claimant, Leader, LeaseGrant, LeaseList, LeaseShow, Lock, NamedLease, Sharing, Unlock,
 };
+use distdb_protocol::ops::queue::{ItemOutcome, QueueFinish, QueueKeys, QueuePush, QueueTake};
 use distdb_protocol::ops::request::Request;
 use distdb_protocol::ops::txn::{TXN_OPS_MAX, Txn};
 
@@ -113,6 +114,29 @@ impl Bounds<'_> {
                     vec![b'v'; 9].try_into().expect("a short one")
                 };
                 Request::Put(Put { previous, ..Put::new(key, value) })
+            }
+        }
+    }
+
+    pub(super) fn of_queues(&mut self, op: &str) -> Request {
+        let name = "z".repeat(self.dice.pick(&[1, 1, 256]));
+        let queue = QueueKeys::named(&name).expect("at most the longest");
+        match op {
+            "queue_push" => Request::QueuePush(QueuePush::new(queue, self.value())),
+            "queue_take" => {
+                let mut take = QueueTake::new(queue, self.ttl_ms());
+                take.worker = self.value();
+                take.least_tried = self.dice.chance(0.5);
+                Request::QueueTake(take)
+            }
+            _ => {
+                let outcomes = [ItemOutcome::Done, ItemOutcome::Returned, ItemOutcome::Failed];
+                let outcome = self.dice.pick(&outcomes);
+                let item = self.key().as_str().to_owned();
+                let mut finish =
+                    QueueFinish::new(queue, item, self.lease(), self.number(), outcome);
+                finish.delay_ms = self.dice.chance(0.3).then(|| self.ttl_ms());
+                Request::QueueFinish(finish)
             }
         }
     }

@@ -58,7 +58,7 @@ fn is_about_keys(answer: &Answer) -> bool {
         Reply::Progressed(_) | Reply::UrlsSet(_) | Reply::MemberList(_) => false,
         Reply::Agents(_) | Reply::AgentRevoked(_) | Reply::InvitationList(_) => false,
         Reply::AuthChanged(_) | Reply::AuthFacts(_) => false,
-        Reply::Claimed(_) | Reply::Unlocked(_) => true,
+        Reply::Claimed(_) | Reply::Unlocked(_) | Reply::Pushed(_) | Reply::Taken(_) => true,
         Reply::Watch(_) | Reply::Wait(_) | Reply::Sync(_) => true,
         Reply::Hello(_) | Reply::Cancel(_) | Reply::Status(_) => false,
         Reply::Check(_) | Reply::Fault(_) | Reply::Explain(_) | Reply::Modes(_) => false,

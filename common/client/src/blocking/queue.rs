@@ -15,7 +15,7 @@ use distdb_protocol::client::watch::{Event, Watches};
 use distdb_protocol::client::{Error, Machine};
 use distdb_protocol::identity::LeaseId;
 use distdb_protocol::ops::fences::Fences;
-use distdb_protocol::ops::request::OnceId;
+use distdb_protocol::ops::request::{Call, OnceId};
 use distdb_protocol::time::Time;
 use distdb_protocol::value::Value;
 use serde::de::IgnoredAny;
@@ -111,7 +111,7 @@ struct Taking {
 
 impl Drop for Taking {
     fn drop(&mut self) {
-        for request in self.take.withdrawal() {
+        for Call { request, .. } in self.take.withdrawal() {
             // If this fails, other workers overtake this one after a second or two.
             let _ =
                 run_blocking(self.worker.driver.conclude::<IgnoredAny>(request, Duration::ZERO));
@@ -136,6 +136,20 @@ impl TakeDriver for Worker {
 
     fn now(&self) -> Time {
         Clock::Monotonic.now()
+    }
+
+    fn lease_clock(&self) -> Time {
+        Clock::Boot.now()
+    }
+
+    async fn adopt_lease(
+        &mut self,
+        lease: LeaseId,
+        ttl: Duration,
+        sent: Time,
+    ) -> Result<(), Error> {
+        self.lease = Some(Lease::adopt(self.driver.link.another(), lease, ttl, sent)?);
+        Ok(())
     }
 
     fn lease(&self) -> Option<LeaseId> {

@@ -1,27 +1,24 @@
 //! Leases and locks for the tokio client. A background task renews each lease, on a connection
 //! that all leases of the client share.
 
-use std::collections::VecDeque;
 use std::time::Duration;
 
 use distdb_protocol::client::acquire::{Acquire, Event, Step};
 use distdb_protocol::client::lease::KeepAlive;
-use distdb_protocol::client::retry::Awaits;
 use distdb_protocol::client::{Error, Machine};
 use distdb_protocol::identity::LeaseId;
 use distdb_protocol::ops::fences::Fences;
 use distdb_protocol::ops::reply::{self, Revoked};
-use distdb_protocol::ops::request::{Call, Request};
+use distdb_protocol::ops::request::Call;
 use distdb_protocol::time::Time;
-use serde::de::IgnoredAny;
-use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
 use crate::lease::{self, LeaseValidity, Lock};
-use crate::raw::{Clock, Deadline};
-use crate::shared_methods::{lock, result};
+use crate::raw::Clock;
+use crate::shared_methods::result;
 use crate::tokio::Client;
+use crate::tokio::cleanup::clean_up;
 use crate::tokio::shared_link::{Purpose, SharedLink};
 
 /// A lease that is renewed in the background, created by [`Client::lease`].
@@ -104,8 +101,8 @@ impl Lease {
     }
 
     /// Stops renewing the lease, and returns the request that the caller must send to revoke it.
-    pub(super) fn into_revocation(self) -> Request {
-        let revocation = lease::revoke(self.owner.id).request;
+    pub(super) fn into_revocation(self) -> Call {
+        let revocation = lease::revoke(self.owner.id);
         self.forget();
         revocation
     }
@@ -184,56 +181,7 @@ struct RevokeLeaseOnDrop {
 impl Drop for RevokeLeaseOnDrop {
     fn drop(&mut self) {
         if !self.is_revoked {
-            clean_up(&self.client, vec![lease::revoke(self.id).request]);
-        }
-    }
-}
-
-/// Sends `requests` one after the other in the background, for a value that is being dropped. Each
-/// must be safe to repeat. Failures are ignored, as a lease expires by itself.
-pub(super) fn clean_up(client: &Client, requests: Vec<Request>) {
-    let cleanup = PendingCleanup { requests: requests.into(), client: client.unfenced() };
-    match Handle::try_current() {
-        Ok(runtime) if !cleanup.requests.is_empty() => drop(runtime.spawn(cleanup.run())),
-        Ok(_) | Err(_) => drop(cleanup),
-    }
-}
-
-/// The requests of [`clean_up`] that are not answered yet. They normally run in a tokio task. If
-/// the runtime shuts down and drops that task unfinished, this type's `Drop` sends them, blocking.
-struct PendingCleanup {
-    requests: VecDeque<Request>,
-    client: Client,
-}
-
-impl PendingCleanup {
-    async fn run(mut self) {
-        while let Some(request) = self.requests.front() {
-            let _ = self.client.request::<IgnoredAny>(Call::new(request.clone())).await;
-            self.requests.pop_front();
-        }
-    }
-}
-
-impl Drop for PendingCleanup {
-    fn drop(&mut self) {
-        let Client { pool, policy, .. } = &self.client;
-        if self.requests.is_empty()
-            || lock(&pool.skip_revocations_until).is_some_and(|until| !until.remaining().is_zero())
-        {
-            return;
-        }
-        let mut link = pool.config.link();
-        let deadline = Deadline::after(policy.timeout);
-        if link.connect(Awaits::Nobody, deadline).is_err() {
-            return;
-        }
-        for request in self.requests.drain(..) {
-            let outcome =
-                link.run::<IgnoredAny>(link.lasting_attempts(Call::new(request), deadline));
-            if outcome.is_err_and(|error| !error.is_lease_over()) {
-                *lock(&pool.skip_revocations_until) = Some(Deadline::after(policy.timeout));
-            }
+            clean_up(&self.client, vec![lease::revoke(self.id)]);
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Sends and retries the requests of the tokio client. It holds the connections and the request ids
 //! that a client's clones share.
 
+use std::ops::Deref;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
@@ -46,9 +47,17 @@ struct ActivePoolConnection {
 }
 
 /// A request id generator that returns to the pool on drop, even if the request is cancelled.
-struct BorrowedRequestIds<'a>(&'a ConnectionPool, RequestIds);
+#[derive(Debug)]
+pub(super) struct BorrowedRequestIds<P: Deref<Target = ConnectionPool>>(P, pub(super) RequestIds);
 
-impl Drop for BorrowedRequestIds<'_> {
+impl<P: Deref<Target = ConnectionPool>> BorrowedRequestIds<P> {
+    pub(super) fn of(pool: P) -> Self {
+        let idle = lock(&pool.idle_ids).pop();
+        Self(pool, idle.unwrap_or_else(raw::request_ids))
+    }
+}
+
+impl<P: Deref<Target = ConnectionPool>> Drop for BorrowedRequestIds<P> {
     fn drop(&mut self) {
         let mut idle = lock(&self.0.idle_ids);
         if idle.len() < OUTSTANDING_MAX {
@@ -91,8 +100,7 @@ impl ConnectionPool {
         policy: Policy,
     ) -> Result<(ReplyLine<R>, Vec<u8>), Error> {
         let clock = Clock::Monotonic;
-        let idle = lock(&self.idle_ids).pop();
-        let mut ids = BorrowedRequestIds(self, idle.unwrap_or_else(raw::request_ids));
+        let mut ids = BorrowedRequestIds::of(self);
         let now = clock.now();
         let deadline = Deadline::after(policy.timeout);
         let mut attempts = Attempts::new(now, call, now + deadline.remaining(), policy, &mut ids.1);

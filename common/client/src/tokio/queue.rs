@@ -6,26 +6,27 @@ mod work;
 pub(super) use place::QueuePlaces;
 pub use work::WorkSteps;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use distdb_protocol::client::Error;
-use distdb_protocol::client::driver::Driver;
 use distdb_protocol::client::queue::{self, Job, QueueKeys, TakeDriver};
 use distdb_protocol::client::watch::{Event, Watches};
 use distdb_protocol::identity::LeaseId;
 use distdb_protocol::ops::fences::Fences;
-use distdb_protocol::ops::request::OnceId;
+use distdb_protocol::ops::request::{OnceId, RequestTag};
 use distdb_protocol::time::Time;
 use distdb_protocol::value::Value;
-use serde::de::IgnoredAny;
 use tokio::sync::watch;
+use tokio::task::JoinHandle;
 use tokio::time::timeout_at;
 
 use crate::key_value::to_value;
 use crate::queue::{Take, queue_methods, to_once_id};
 use crate::raw::Clock;
+use crate::tokio::cleanup::clean_up;
 use crate::tokio::driver::TokioDriver;
-use crate::tokio::lease::clean_up;
+use crate::tokio::pool::{BorrowedRequestIds, ConnectionPool};
 use crate::tokio::{Client, Lease, Link};
 
 impl Client {
@@ -76,7 +77,8 @@ impl Queue {
             take.resume_place(place);
         }
         let driver = TokioDriver::of(client);
-        Ok(Taking { take, worker: Worker { driver, watch_link: client.link(), lease: None } })
+        let ids = BorrowedRequestIds::of(Arc::clone(&client.pool));
+        Ok(Taking { take, worker: Worker { driver, ids, watch_link: client.link(), lease: None } })
     }
 
     async fn add(&self, value: Value, once: Option<OnceId>) -> Result<String, Error> {
@@ -109,27 +111,25 @@ impl Taking {
         QueueItem { job, lease, driver, client }
     }
 
-    /// Undoes what the worker has begun, as dropping it does, but waits for that.
-    async fn withdraw(&mut self) {
-        for request in self.take.withdrawal() {
-            let _ = self.worker.driver.conclude::<IgnoredAny>(request, Duration::ZERO).await;
-        }
+    /// Undoes what the worker has begun, in the background. Returns that task, if there is one.
+    fn withdraw(&mut self) -> Option<JoinHandle<()>> {
+        let mut calls = self.take.withdrawal();
         self.take.on_withdrawn(&mut self.worker);
-        self.worker.release().await;
+        calls.extend(self.worker.lease.take().map(Lease::into_revocation));
+        clean_up(&self.worker.driver.0, calls)
     }
 }
 
 impl Drop for Taking {
     fn drop(&mut self) {
-        let mut requests = self.take.withdrawal();
-        requests.extend(self.worker.lease.take().map(Lease::into_revocation));
-        clean_up(&self.worker.driver.0, requests);
+        self.withdraw();
     }
 }
 
 /// The connections and the lease of a [`Taking`].
 struct Worker {
     driver: TokioDriver,
+    ids: BorrowedRequestIds<Arc<ConnectionPool>>,
     watch_link: Link,
     lease: Option<Lease>,
 }
@@ -143,6 +143,24 @@ impl TakeDriver for Worker {
 
     fn now(&self) -> Time {
         Clock::Monotonic.now()
+    }
+
+    fn lease_clock(&self) -> Time {
+        Clock::Boot.now()
+    }
+
+    fn request_id(&mut self) -> Option<RequestTag> {
+        Some(self.ids.1.next_id())
+    }
+
+    async fn adopt_lease(
+        &mut self,
+        lease: LeaseId,
+        ttl: Duration,
+        sent: Time,
+    ) -> Result<(), Error> {
+        self.lease = Some(Lease::adopt(&self.driver.0, lease, ttl, sent).await?);
+        Ok(())
     }
 
     fn lease(&self) -> Option<LeaseId> {

@@ -25,13 +25,14 @@ use std::time::Duration;
 use serde::de::DeserializeOwned;
 use serde_json::Value as Json;
 
-use crate::client::{Error, decode, driver, name};
+use crate::client::{Error, decode, driver};
 use crate::identity::{ClusterId, LeaseId};
 use crate::key::Key;
 use crate::ops::compare::{Compare, Conditions, Relation, Target};
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::keys::{Put, Selection};
 use crate::ops::locks::{LeaseGrant, NamedLease};
+use crate::ops::name;
 use crate::ops::reply::{Get, Item, Lease};
 use crate::ops::request::Request;
 use crate::ops::status::Hello;

@@ -15,14 +15,15 @@ use std::time::{Duration, SystemTime};
 use humantime::{format_rfc3339_millis, parse_rfc3339};
 use serde::de::IgnoredAny;
 
+use crate::client::Error;
 use crate::client::acquire::Acquire;
 use crate::client::driver::{Driver, call, value_of};
 use crate::client::once::period::LastRunPeriods;
-use crate::client::{Error, name};
 use crate::key::Key;
 use crate::ops::compare::Conditions;
 use crate::ops::failure::Failure;
 use crate::ops::keys::Put;
+use crate::ops::name;
 use crate::ops::reply::{Get, ReplyLine};
 use crate::ops::request::Request;
 use crate::time::Time;

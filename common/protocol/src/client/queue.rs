@@ -4,10 +4,11 @@
 //! the outcome of the work. An item's tries are counted before the work, so that a crash counts.
 //! [`WorkLoop`] takes one item after the other.
 //!
-//! A busy worker writes three log entries for an item: its ticket, the claim and the removal. A
-//! worker that was idle writes three more: it gets a lease, ends it, and rejoins the idle workers.
+//! A push is one log entry. A busy worker writes two for an item: its take and its outcome. A worker
+//! that was idle writes one more, to rejoin the idle workers.
 
 mod assignment;
+mod before_finalize;
 mod followed_queue;
 mod free_items;
 mod idle_worker;
@@ -19,89 +20,24 @@ mod take;
 mod tests;
 mod work_loop;
 
-pub use job::{DELAY_MIN, DELAYED, Job, JobOptions, Retry};
+pub use job::{DELAY_MIN, Job, JobOptions, Retry};
 pub use kept_places::{KeptPlaces, LEAVE_MAX, Place};
-pub use take::{Notice, Take, TakeDriver};
+pub use take::{Notice, Take, TakeDriver, return_of_item};
 pub use work_loop::{WorkDriver, WorkLoop};
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 
-use crate::client::driver::Driver;
-use crate::client::{Error, decode, name, pages};
-use crate::identity::LeaseId;
-use crate::key::Key;
+use crate::client::driver::{Driver, call};
+use crate::client::{Error, decode, pages};
 use crate::modes::Mode;
 use crate::ops::compare::Conditions;
-use crate::ops::failure::{Applied, ErrorCode, Failure};
+use crate::ops::failure::Applied;
 use crate::ops::keys::{Incr, Put, Range};
+pub use crate::ops::queue::{DELAYED, QueueKeys};
+use crate::ops::queue::{Pushed, QueuePush, check_quota_for_push};
 use crate::ops::reply::{Count, Item, List};
 use crate::ops::request::{Call, OnceId, Request};
 use crate::value::Value;
-
-/// The width to which item ids are padded with zeros, so that their keys sort in numeric order.
-const ID_DIGITS: usize = 12;
-
-/// Builds and parses the names of one queue's keys, which are below `queue/NAME/`.
-#[derive(Debug, Clone)]
-pub struct QueueKeys {
-    prefix: String,
-}
-
-impl QueueKeys {
-    /// Returns the keys of the queue `name`. Fails if no queue can have that name.
-    pub fn named(name: &str) -> Result<Self, Error> {
-        name::check(name).map(|()| Self { prefix: format!("queue/{name}/") })
-    }
-
-    /// Returns the range of the keys in the folder `part`, such as `items/`.
-    pub fn range(&self, part: &str) -> Range {
-        Range { prefix: format!("{}{part}", self.prefix), ..Range::new() }
-    }
-
-    /// Returns the id in a key below `items/`, `taken/` or `tries/`. This relies on the three
-    /// folder names having the same length.
-    pub fn id<'a>(&self, key: &'a Key) -> &'a str {
-        &key.as_str()[self.prefix.len() + "items/".len()..]
-    }
-
-    /// Returns the keys of the queue that gets the items that have used up their tries.
-    fn failed(&self) -> Self {
-        Self { prefix: format!("{}.failed/", self.prefix.trim_end_matches('/')) }
-    }
-
-    fn key(&self, part: &str, id: &str) -> Key {
-        let key = format!("{}{part}{id}", self.prefix);
-        Key::try_from(&*key).expect("a name is short, and no part is longer than that of items")
-    }
-
-    fn ticket(&self, lease: LeaseId) -> Key {
-        self.key("ready/", &lease.to_string())
-    }
-
-    /// Returns the folder of this queue that `key` is in, such as `items/` or `taken/`.
-    fn part<'a>(&self, key: &'a Key) -> Option<&'a str> {
-        key.as_str().strip_prefix(&self.prefix)?.split_inclusive('/').next()
-    }
-
-    /// Returns the request that allocates an item id which sorts after all earlier ones.
-    fn id_allocation(&self) -> Request {
-        Request::Incr(Incr::new(self.key("last", "")))
-    }
-
-    /// Allocates an item id. A repeat with the same `once` gets the same id.
-    async fn next_id(
-        &self,
-        driver: &mut impl Driver,
-        once: Option<OnceId>,
-    ) -> Result<String, Error> {
-        let incr = Call { once, ..Call::new(self.id_allocation()) };
-        Ok(Self::id_of(decode::result::<Count>(&driver.send(incr).await?)?.value))
-    }
-
-    fn id_of(number: i64) -> String {
-        format!("{number:0ID_DIGITS$}")
-    }
-}
 
 /// Adds an item at the end of `queue`, and returns its id. For a day, a repeat with the same `once`
 /// adds nothing, and returns the same id.
@@ -111,23 +47,40 @@ pub async fn push(
     value: Value,
     once: Option<OnceId>,
 ) -> Result<String, Error> {
-    // Keep 10% of the quota free. Taking an item needs space too, so a queue that filled the quota
-    // could never be emptied.
-    let raft = driver.status().await?.raft;
-    let used = raft.and_then(|raft| Some((raft.quota_used_bytes, raft.quota_bytes?)));
-    if used.is_some_and(|(used, quota)| used + value.as_bytes().len() as u64 > quota / 10 * 9) {
-        let failure = Failure::new(
-            ErrorCode::Quota,
-            "the queue accepts no items while 90% of the quota is in use",
-        );
-        let remedy = "take items, delete keys, or raise --quota";
+    // An idempotency key is bound to the hash of its command. So a push with `once` always takes
+    // two writes, or it could not repeat one of release 0.8.0.
+    if once.is_none() {
+        let push = Request::QueuePush(QueuePush::new(queue.clone(), value.clone()));
+        match call::<Pushed>(driver, push).await {
+            Err(error) if before_finalize::is_needed_after(&error) => {}
+            outcome => return outcome.map(|pushed| pushed.id),
+        }
+    }
+    push_in_two_writes(driver, queue, value, once).await
+}
+
+async fn push_in_two_writes(
+    driver: &mut impl Driver,
+    queue: &QueueKeys,
+    value: Value,
+    once: Option<OnceId>,
+) -> Result<String, Error> {
+    if let Some(raft) = driver.status().await?.raft
+        && let Some(quota) = raft.quota_bytes
+        && let Err(failure) =
+            check_quota_for_push(value.as_bytes().len() as u64, raft.quota_used_bytes, quota)
+    {
+        let remedy = failure.hint.as_deref().unwrap_or_default();
         let repeat = once.map(|_| "; then repeat the ID, which may already have added the item");
-        return Err(failure.with_hint(format!("{remedy}{}", repeat.unwrap_or_default())).into());
+        let hint = format!("{remedy}{}", repeat.unwrap_or_default());
+        return Err(failure.with_hint(hint).into());
     }
     // If allocating the id fails, tell the user that this attempt surely had no effect. The id
     // counter may have advanced, but a skipped id does no harm.
-    let id = queue.next_id(driver, once.as_ref().map(allocation_once)).await;
-    let id = id.map_err(|error| error.with_applied(Applied::No))?;
+    let incr = Request::Incr(Incr::new(queue.last().clone()));
+    let counted = driver.send(Call { once: once.as_ref().map(allocation_once), ..Call::new(incr) });
+    let count = counted.await.and_then(|line| decode::result::<Count>(&line));
+    let id = QueueKeys::id_of(count.map_err(|error| error.with_applied(Applied::No))?.value);
     let conditions = Conditions { if_absent: true, ..Conditions::default() };
     let put = Request::Put(Put { conditions, ..Put::new(queue.key("items/", &id), value) });
     driver.send(Call { once, ..Call::new(put) }).await.map(|_| id)

@@ -50,7 +50,8 @@ impl RequestIds {
         Self { client: format!("{client:032x}"), seq: 0 }
     }
 
-    fn next(&mut self) -> RequestTag {
+    /// Returns the id for the client's next write.
+    pub fn next_id(&mut self) -> RequestTag {
         self.seq += 1;
         RequestTag { client: self.client.clone(), seq: self.seq }
     }
@@ -106,6 +107,8 @@ pub struct Attempts {
     deadline: Time,
     pause: Duration,
     is_first_attempt: bool,
+    /// Whether the caller has chosen the request id.
+    keeps_tag: bool,
     /// The error of the latest attempt whose outcome is unknown, such as a write that timed out.
     /// `None` if there was no such attempt.
     unconfirmed_error: Option<Error>,
@@ -121,7 +124,7 @@ pub struct Attempts {
 
 impl Attempts {
     /// Starts a request that may be retried until `deadline`. A write takes its request id from
-    /// `ids`.
+    /// `ids`, unless it has one. It then keeps that id, so that the caller can repeat it.
     pub fn new(
         now: Time,
         call: Call,
@@ -130,7 +133,8 @@ impl Attempts {
         ids: &mut RequestIds,
     ) -> Self {
         let request = &call.request;
-        let tag = request.is_write().then(|| ids.next());
+        let keeps_tag = call.tag.is_some();
+        let tag = request.is_write().then(|| call.tag.clone().unwrap_or_else(|| ids.next_id()));
         let is_for_all_modes = is_for_all_modes(request);
         let may_be_causal =
             is_for_all_modes || !request.takes_consensus() && request.key().is_some();
@@ -145,6 +149,7 @@ impl Attempts {
             deadline: if is_remembered { deadline.min(now + REMEMBERED) } else { deadline },
             pause: PAUSE_MIN,
             is_first_attempt: true,
+            keeps_tag,
             unconfirmed_error: None,
             is_deduplicated: (tag.is_none() || !depends_on_mode).then_some(tag.is_some()),
             status_call: None,
@@ -265,10 +270,10 @@ impl Attempts {
         let is_tagged = self.call.tag.is_some();
         if error.may_be_applied() || is_unanswered && self.policy.is_lasting && is_tagged {
             self.unconfirmed_error = Some(error.clone());
-        } else if self.unconfirmed_error.is_none() && is_tagged {
+        } else if self.unconfirmed_error.is_none() && is_tagged && !self.keeps_tag {
             // The write has certainly not been applied, so give the retry a new request id. Nodes
             // cache results by request id, and would answer the old id with the same error.
-            self.call.tag = Some(ids.next());
+            self.call.tag = Some(ids.next_id());
         }
         let pause = self.policy.jitter(now, self.pause);
         let pause = error.retry_after().unwrap_or(pause);

@@ -27,6 +27,7 @@ const RECORDINGS: &[&str] = &[
     include_str!("../../tests/golden/answers-unlogged.ndjson"),
     include_str!("../../tests/golden/answers-fenced.ndjson"),
     include_str!("../../tests/golden/answers-prefix-history.ndjson"),
+    include_str!("../../tests/golden/answers-queues.ndjson"),
 ];
 
 /// Checks that the current types can read the answers recorded from released daemons. This catches

@@ -54,6 +54,7 @@ impl Limited<'_> {
                 return Err(self.lacks(what, Right::Read, ANY_PREFIX));
             }
             Need::Nothing | Need::Read | Need::Write | Need::Change | Need::Parts => {}
+            Need::Queue => {}
             Need::Lock => all(Right::Lock)?,
             Need::Observe => all(Right::Lock).or(all(Right::Read))?,
             Need::Lease if has(Right::Write) || has(Right::Lock) => {}
@@ -178,6 +179,6 @@ impl Request {
         let removes_many =
             |access: KeyAccess<'_>| access.action == Action::Remove && access.keys.key().is_none();
         matches!(self.need(), Need::Admin | Need::Urls) && self.may_change()
-            || self.view().any(removes_many)
+            || self.need() != Need::Queue && self.view().any(removes_many)
     }
 }

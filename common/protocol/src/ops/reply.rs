@@ -30,6 +30,7 @@ use crate::ops::metrics::Metrics;
 use crate::ops::omitted::Omitted;
 use crate::ops::open_enum::if_known;
 use crate::ops::placement::{PreferredZone, Pruned};
+use crate::ops::queue::{Pushed, Taken};
 use crate::ops::range_watch::Progressed;
 use crate::ops::scan::{Page, RangeDeleted};
 use crate::ops::status::{Check, Health, Hello, Status};
@@ -139,7 +140,7 @@ pub enum Served {
 #[serde(untagged)]
 pub enum Reply {
     Hello(Box<Hello>),
-    /// The result of `put`, `add`, `remove` and `resolve`.
+    /// The result of `put`, `add`, `remove`, `resolve` and `queue_finish`.
     Put(Written),
     Get(Box<Get>),
     Delete(Delete),
@@ -220,6 +221,10 @@ pub enum Reply {
     Pruned(Pruned),
     /// The result of `leader_zone`.
     PreferredZone(PreferredZone),
+    /// The result of `queue_push`.
+    Pushed(Pushed),
+    /// The result of `queue_take`.
+    Taken(Taken),
     #[doc(hidden)]
     AuthChanged(AuthChanged),
     #[doc(hidden)]

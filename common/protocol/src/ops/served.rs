@@ -23,6 +23,7 @@ use crate::ops::keys::{
 use crate::ops::locks::{Leader, LeaseGrant, LeaseList, LeaseShow, Lock, NamedLease, Unlock};
 use crate::ops::placement::{LeaderZone, Prune, Swap};
 use crate::ops::put_many::PutMany;
+use crate::ops::queue::{QueueFinish, QueuePush, QueueTake};
 use crate::ops::range_watch::{Progress, WatchRange};
 use crate::ops::request::Request;
 use crate::ops::scan::{DeleteRange, Scan};
@@ -98,6 +99,9 @@ served! {
         DeleteRange(&'a DeleteRange),
         MemberUrls(&'a MemberUrls),
         PutMany(&'a PutMany),
+        QueuePush(&'a QueuePush),
+        QueueTake(&'a QueueTake),
+        QueueFinish(&'a QueueFinish),
         EtcdAuthChange(&'a AuthChange),
         Compact(&'a Compact),
         LeaseGrant(&'a LeaseGrant),

@@ -15,6 +15,7 @@ use crate::ops::fenced::KeyCount;
 use crate::ops::keys::{Delete, Put};
 use crate::ops::locks::{Claimant, Leader, Lock, Unlock};
 use crate::ops::put_many::PlainPut;
+use crate::ops::queue::{QueueFinish, QueuePush, QueueTake};
 use crate::ops::request::Request;
 use crate::ops::transaction::Transaction;
 use crate::ops::txn::Txn;
@@ -46,6 +47,9 @@ enum KeyAccesses<'a> {
     Puts(&'a [PlainPut]),
     Txn(&'a Txn),
     Steps(&'a Transaction, &'a [KeyCount]),
+    Push(&'a QueuePush),
+    Take(&'a QueueTake),
+    Finish(&'a QueueFinish),
 }
 
 /// The largest effect that a request may have on a node or the cluster.
@@ -147,6 +151,9 @@ impl Request {
             Self::TransactFenced(txn) => {
                 View::many(KeyAccesses::Steps(&txn.transaction, &txn.counts))
             }
+            Self::QueuePush(push) => View::many(KeyAccesses::Push(push)),
+            Self::QueueTake(take) => View { answer: Long, ..View::many(KeyAccesses::Take(take)) },
+            Self::QueueFinish(end) => View::many(KeyAccesses::Finish(end)).using(end.lease),
             Self::Get(get) => reply(Long).on(Read, &get.key).in_raft_if(get.at.is_some()),
             Self::List(list) => {
                 reply(List).on(Read, Prefix(&list.prefix)).in_raft_if(list.at.is_some())
@@ -199,8 +206,8 @@ impl Request {
 }
 
 impl<'a> View<'a> {
-    /// Returns the request's single key access. Returns `None` if it has none, or is a transaction
-    /// or a `put_many`.
+    /// Returns the request's single key access. Returns `None` if it has none, or is a transaction,
+    /// a `put_many` or an operation on a queue.
     #[inline]
     pub fn only(&self) -> Option<KeyAccess<'a>> {
         if let KeyAccesses::One(access) = self.accesses { Some(access) } else { None }
@@ -268,6 +275,7 @@ impl<'a> View<'a> {
     pub fn results(&self) -> usize {
         match self.accesses {
             KeyAccesses::None | KeyAccesses::One(_) | KeyAccesses::Puts(_) => 1,
+            KeyAccesses::Push(_) | KeyAccesses::Take(_) | KeyAccesses::Finish(_) => 1,
             KeyAccesses::Txn(txn) => txn.ops().count(),
             KeyAccesses::Steps(transaction, _) => transaction.steps().count(),
         }
@@ -377,6 +385,18 @@ impl<'a> KeyAccesses<'a> {
                         .comparisons()
                         .all(|compare| visit(KeyAccess::compare(&compare.span, &compare.target)))
                     && transaction.steps().filter_map(KeyAccess::of_step).all(visit)
+            }
+            Self::Push(push) => {
+                visit(KeyAccess::count(push.queue.last()))
+                    && visit(KeyAccess::in_folder(push.queue.items(), Some(&push.value)))
+            }
+            Self::Take(take) => {
+                visit(KeyAccess::in_folder(take.queue.prefix(), Some(&take.worker)))
+            }
+            // A finish stores no more than it removes, so a full cluster accepts it.
+            Self::Finish(finish) => {
+                let mut queues = [&finish.queue].into_iter().chain(&finish.move_to);
+                queues.all(|queue| visit(KeyAccess::in_folder(queue.prefix(), None)))
             }
         }
     }

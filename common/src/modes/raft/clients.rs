@@ -14,6 +14,7 @@
 //! repeat: a read, or a write with a request id. Others fail with an unknown outcome. A request
 //! fails at its deadline; a waiting lock claim is first withdrawn, which takes a little longer.
 
+mod empty_takes;
 mod forwarding;
 mod lock_replies;
 mod lock_waiters;
@@ -68,6 +69,8 @@ pub(super) struct ClientRequests {
     forwarding: ForwardedRequests,
     reads: WaitingReads,
     grants: LockWaiters,
+    /// Whether a read has become a write, which waits for the next round of the event loop.
+    has_resumed_take: bool,
     /// Executes a read once this node's state is recent enough for the requested consistency.
     pub(super) executor: ReadExecutor,
 }
@@ -81,6 +84,7 @@ impl ClientRequests {
             forwarding: ForwardedRequests::new(random),
             reads: WaitingReads::default(),
             grants: LockWaiters::default(),
+            has_resumed_take: false,
             executor: ReadExecutor::default(),
         }
     }
@@ -125,9 +129,13 @@ impl ClientRequests {
         }
         let feature = call.request.feature().or(is_fenced.then_some(&FENCES));
         let rules = depends_on_rules(&call).then(|| replica.rules_digest());
-        let (action, freshness) =
+        let empty_queue = empty_takes::queue_without_free_item(&call.request, replica);
+        let (mut action, freshness) =
             RequestDispatch::of(*call, etcd_user.as_ref(), &replica.state().rules);
         action.check_size()?;
+        if let Some(queue) = empty_queue {
+            action = empty_takes::as_read(action, queue);
+        }
         let session = match freshness {
             ReadFreshness::Stale => {
                 self.read_local(id, &action, etcd_user, form, Served::Stale, out);
@@ -574,7 +582,7 @@ impl ClientRequests {
         else {
             return;
         };
-        if self.reads.await_event(id, query, replica.state()) {
+        if self.reads.await_event(id, query, replica.state()) || self.resume_take(id, out) {
             return;
         }
         let Some(pending) = self.take(id) else { return };

@@ -229,7 +229,7 @@ impl LeaderStepContext<'_> {
     pub(super) fn on_write(&mut self, command: Bytes, requester: LeaderRequestOrigin) {
         let holds_all = holds_all_writes(self.replica.raft());
         let copies = || {
-            admission::may_copy(&command)
+            admission::request_unless_put(&command)
                 .is_some_and(|request| request.view().any(|access| access.copies()))
         };
         let is_behind = holds_all
@@ -590,15 +590,15 @@ impl LeaderStepContext<'_> {
     /// Appends a command to the Raft log, and updates the counters by which the leader admits or
     /// delays later writes. This node must be the leader.
     fn propose(&mut self, command: Bytes, requester: LeaderRequestOrigin) {
-        if let Some(sender) = OpenBatch::admit(&command, requester) {
-            if !self.parts.batch.can_take(&command, sender) {
+        if OpenBatch::admits(&command, self.replica.raft().configuration().version()) {
+            if !self.parts.batch.has_space_for(&command) {
                 self.close_batch();
             }
-            return self.parts.batch.add(command, sender, requester);
+            return self.parts.batch.add(command, requester);
         }
         let index = self.append(command.clone(), requester);
         self.parts.admission.on_proposed(index, &command);
-        let Some(request) = admission::may_copy(&command) else { return };
+        let Some(request) = admission::request_unless_put(&command) else { return };
         self.replica.on_proposed(index, &request);
         if let Some(lease) = renewed_lease(&request) {
             self.parts.renewals.on_proposed(lease, index, command, self.replica.stamp().log_ms);

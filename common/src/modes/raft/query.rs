@@ -1,5 +1,6 @@
 //! What a read asks for, and whether the state can answer it yet.
 
+use bytes::Bytes;
 use distdb_protocol::identity::LeaseId;
 use distdb_protocol::key::Key;
 use distdb_protocol::modes::change::Stage;
@@ -7,6 +8,7 @@ use distdb_protocol::ops::cluster::Modes;
 use distdb_protocol::ops::etcd_auth::EtcdUser;
 use distdb_protocol::ops::failure::{Applied, ErrorCode, Failure};
 use distdb_protocol::ops::locks::Leader;
+use distdb_protocol::ops::queue::{QueueKeys, Taken};
 use distdb_protocol::ops::reply::{Lease, Reply};
 use distdb_protocol::ops::request::Request;
 use distdb_store::kv::page::PAGE_ITEMS_MAX;
@@ -38,6 +40,9 @@ pub(super) enum StateQuery {
     ModeSetAt(u64),
     /// Builds the reply to a change of the access rules, which lists the new rules.
     RulesSet,
+    /// Makes sure that `queue` has no free item, for a `queue_take` that would then need no log
+    /// entry. The other fields are the write that the request becomes if there is a free item.
+    NoFreeItem { queue: QueueKeys, command: Bytes, is_tagged: bool },
 }
 
 impl StateQuery {
@@ -48,6 +53,7 @@ impl StateQuery {
             Self::RulesSet => look_up(replica.state(), replica.read_stamp(), &Request::AccessList),
             Self::Timed(request, times) => look_up(replica.state(), replica.read_stamp(), request)
                 .map(|reply| with_lease_times(reply, times)),
+            Self::NoFreeItem { .. } => Ok(Reply::Taken(Taken { item: None })),
             Self::ModeSetAt(revision) => {
                 let changed = Some(!replica.has_repeated_mode(*revision));
                 Ok(Reply::Modes(Modes { modes: replica.state().modes.to_rows(), changed }))
@@ -65,6 +71,7 @@ impl StateQuery {
         match self {
             Self::Client(request) | Self::Timed(request, _) => Ok(state.authorize(user, request)?),
             Self::ModesSet(_) | Self::ModeSetAt(_) | Self::RulesSet => Ok(()),
+            Self::NoFreeItem { .. } => Ok(()),
         }
     }
 

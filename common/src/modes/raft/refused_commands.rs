@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use distdb_protocol::ops::failure::{Applied, ErrorCode, Failure};
 use distdb_protocol::ops::keys::Selection;
+use distdb_protocol::ops::queue::item_lost;
 use distdb_store::kv::command::Proposal;
 use distdb_store::kv::history::compacted;
 use distdb_store::kv::outcome::{Distrust, Refused};
@@ -67,6 +68,7 @@ pub(crate) fn refused(why: Refused) -> Failure {
         )),
         Refused::Fenced => Failure::fenced(),
         Refused::FencedByLease => Failure::fenced_by_lease(),
+        Refused::ItemLost => item_lost(),
         Refused::NoLease => {
             let message = "no such lease; it may have expired or been revoked";
             Failure::new(ErrorCode::LeaseLost, message)

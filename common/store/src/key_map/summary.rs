@@ -5,6 +5,8 @@ use std::iter::Sum;
 use std::sync::Arc;
 
 use distdb_protocol::key::Key;
+use distdb_protocol::ops::queue::QueueKeys;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::{KeyMap, KeyMapNode, KeyMapNodeRows, child, find};
 
@@ -22,6 +24,9 @@ pub(crate) struct KeyMapSubtreeSummary {
     /// An upper bound on the revision at which any key in the subtree was created. Removing a key
     /// does not lower it.
     pub(crate) created: u64,
+    /// The wrapping sum of the hashes of the item ids in the keys of queues. It tells whether two
+    /// folders of a queue have the same ids.
+    pub(crate) item_ids: u64,
 }
 
 /// A value that can be stored in a [`KeyMap`], and contributes to the summaries of its nodes.
@@ -43,14 +48,16 @@ pub(crate) struct KeyBounds<'a> {
 }
 
 impl KeyMapSubtreeSummary {
-    pub(crate) const ONE: Self = Self { len: 1, binary: 0, bytes: 0, modified: 0, created: 0 };
+    pub(crate) const ONE: Self =
+        Self { len: 1, binary: 0, bytes: 0, modified: 0, created: 0, item_ids: 0 };
 
     /// Returns the summary (count, size and revisions) of one map entry. The size includes the key
     /// only if it is a binary key, which can be long. Text keys are too short to matter.
     pub(super) fn of(key: &Key, value: &impl SummarizedMapValue) -> Self {
         let summary = value.summary();
         if !key.is_binary() {
-            return summary;
+            let item_ids = QueueKeys::id_in(key.as_str()).map_or(0, |id| xxh3_64(id.as_bytes()));
+            return Self { item_ids, ..summary };
         }
         Self { binary: 1, bytes: summary.bytes + key.as_bytes().len() as u64, ..summary }
     }
@@ -62,6 +69,7 @@ impl KeyMapSubtreeSummary {
             bytes: self.bytes + other.bytes,
             modified: self.modified.max(other.modified),
             created: self.created.max(other.created),
+            item_ids: self.item_ids.wrapping_add(other.item_ids),
         }
     }
 
@@ -70,6 +78,7 @@ impl KeyMapSubtreeSummary {
             len: self.len - part.len,
             binary: self.binary - part.binary,
             bytes: self.bytes - part.bytes,
+            item_ids: self.item_ids.wrapping_sub(part.item_ids),
             ..self
         }
     }
@@ -86,11 +95,30 @@ impl<V: SummarizedMapValue> KeyMap<V> {
     /// `bounds` excludes binary keys, the count is exact, but the size and the revisions are only
     /// upper bounds.
     pub(crate) fn summary(&self, bounds: KeyBounds<'_>) -> KeyMapSubtreeSummary {
-        let all = self.root.summary_of(bounds);
-        if bounds.is_text_only {
-            KeyMapSubtreeSummary { len: all.len - all.binary, binary: 0, ..all }
-        } else {
-            all
+        bounds.narrow(self.root.summary_of(bounds))
+    }
+
+    /// Returns the key within `bounds` that has `rank` such keys before it, in logarithmic time.
+    pub(crate) fn nth(&self, mut bounds: KeyBounds<'_>, mut rank: usize) -> Option<&Key> {
+        let mut node = &*self.root;
+        loop {
+            let children = match &node.rows {
+                KeyMapNodeRows::Branch(rows) => bounds.children(rows),
+                KeyMapNodeRows::Leaf(rows) => {
+                    let keys = bounds.rows(rows).iter().map(|(key, _)| key);
+                    return keys.filter(|key| !(bounds.is_text_only && key.is_binary())).nth(rank);
+                }
+            };
+            let mut found = None;
+            for (child, within) in children {
+                let len = within.narrow(child.summary_of(within)).len;
+                if rank < len {
+                    found = Some((child, within));
+                    break;
+                }
+                rank -= len;
+            }
+            (node, bounds) = found?;
         }
     }
 
@@ -145,6 +173,15 @@ impl<V: SummarizedMapValue> KeyMapNode<V> {
 }
 
 impl KeyBounds<'_> {
+    /// Takes the binary keys out of the count in `all`, if this range omits them.
+    fn narrow(self, all: KeyMapSubtreeSummary) -> KeyMapSubtreeSummary {
+        if self.is_text_only {
+            KeyMapSubtreeSummary { len: all.len - all.binary, binary: 0, ..all }
+        } else {
+            all
+        }
+    }
+
     fn rows<V>(self, rows: &[(Key, V)]) -> &[(Key, V)] {
         let position = |key| find(rows, key).unwrap_or_else(|at| at);
         let start = self.start.map_or(0, position);

@@ -1,11 +1,12 @@
-//! Batches: log entries with several plain puts, from cluster version 6.
+//! Batches: log entries with several puts, from cluster version 6.
 //!
 //! A batch is a list of encoded proposals. Each keeps its own origin, outcome and revision, as if it
 //! had its own entry, so only the cost of the entry is shared.
 
 use bytes::Bytes;
+use distdb_protocol::ops::request::Request;
 
-use crate::kv::command::Origin;
+use crate::kv::command::{Command, Origin, Proposal};
 
 /// How a batch begins: the default [`Origin`], and the number of `Command::Batch`.
 const PREFIX: [u8; 5] = [0, 0, 0, 0, 13];
@@ -13,14 +14,32 @@ const PREFIX: [u8; 5] = [0, 0, 0, 0, 13];
 /// How a put begins after its origin: the numbers of `Command::Asked` and `Request::Put`.
 const PUT: [u8; 2] = [0, 0];
 
-/// Returns the origin of `proposal` if it is a put without conditions, lease, `once` or a request
-/// for the old value. Such a put changes only its key, and costs little to apply.
-pub fn origin_of_plain_put(proposal: &[u8]) -> Option<Origin> {
-    let (origin, command): (Origin, _) = postcard::take_from_bytes(proposal).ok()?;
-    let fields = command.strip_prefix(&PUT)?;
-    let (_key_and_value, options) = postcard::take_from_bytes::<(&[u8], &[u8])>(fields).ok()?;
+/// The cluster version from which a put with conditions or fences can be part of a batch.
+const CONDITIONS_VERSION: u32 = 7;
+
+/// Returns whether `proposal` can be part of a batch in a cluster at `version`. It must be a put
+/// without a lease, `once` or a request for the old value. Such a put changes only its key, and
+/// costs little to apply.
+pub fn admits(proposal: &[u8], version: u32) -> bool {
+    is_plain_put(proposal) || version >= CONDITIONS_VERSION && is_conditional_put(proposal)
+}
+
+/// Recognizes the most common write without decoding it.
+fn is_plain_put(proposal: &[u8]) -> bool {
+    let Ok((Origin { once: None, .. }, command)) = postcard::take_from_bytes(proposal) else {
+        return false;
+    };
+    let Some(fields) = command.strip_prefix(&PUT) else { return false };
     // An option that is not set is encoded as a zero.
-    (origin.once.is_none() && options.iter().all(|byte| *byte == 0)).then_some(origin)
+    postcard::take_from_bytes::<(&[u8], &[u8])>(fields)
+        .is_ok_and(|(_key_and_value, options)| options.iter().all(|byte| *byte == 0))
+}
+
+fn is_conditional_put(proposal: &[u8]) -> bool {
+    Proposal::read(proposal).is_some_and(|Proposal { origin, command, .. }| {
+        let Command::Asked(Request::Put(put)) = command else { return false };
+        origin.once.is_none() && put.lease.is_none() && put.ttl_ms.is_none() && !put.previous
+    })
 }
 
 /// Encodes `proposals` as the payload of one log entry. A single one is its own payload.
@@ -56,15 +75,12 @@ pub fn len(payload: &[u8]) -> u64 {
 #[cfg(test)]
 mod tests {
     use distdb_protocol::identity::LeaseId;
+    use distdb_protocol::ops::fences::Fences;
     use distdb_protocol::ops::keys::Put;
-    use distdb_protocol::ops::request::{Call, Request};
+    use distdb_protocol::ops::request::Call;
 
     use super::*;
-    use crate::kv::command::{Command, Tag};
-
-    fn is_plain_put(proposal: &[u8]) -> bool {
-        origin_of_plain_put(proposal).is_some()
-    }
+    use crate::kv::command::Tag;
 
     fn put(fields: &str) -> Put {
         let line = format!(r#"{{"op":"put","key":"k","value":"v"{fields}}}"#);
@@ -77,19 +93,24 @@ mod tests {
     }
 
     #[test]
-    fn only_a_put_without_options_is_plain() {
+    fn a_batch_takes_only_puts_that_change_nothing_but_their_key() {
         let tagged = Origin { tag: Some(Tag { client: 1, seq: 2 }), ..Origin::default() };
-        assert!(is_plain_put(&proposal(put(""), &tagged)));
+        let in_versions = |proposal: Bytes| [6, 7].map(|version| admits(&proposal, version));
+        assert_eq!(in_versions(proposal(put(""), &tagged)), [true, true]);
+        assert_eq!(in_versions(proposal(put(r#","if_absent":true"#), &tagged)), [false, true]);
+        let plain = Command::Asked(Request::Put(put("")));
+        assert_eq!(in_versions(plain.encode_fenced(&tagged, Fences::of_token(1))), [false, true]);
+
         let once =
             Origin { once: Some(serde_json::from_str("\"id\"").unwrap()), ..Origin::default() };
-        assert!(!is_plain_put(&proposal(put(""), &once)));
+        assert_eq!(in_versions(proposal(put(""), &once)), [false, false]);
         let mut leased = put("");
         leased.lease = Some(LeaseId(0));
-        let options = [r#","ttl_ms":5000"#, r#","previous":true"#, r#","if_revision":0"#];
+        let options = [r#","ttl_ms":5000"#, r#","previous":true"#];
         for put in options.map(put).into_iter().chain([leased]) {
-            assert!(!is_plain_put(&proposal(put.clone(), &tagged)), "{put:?}");
+            assert_eq!(in_versions(proposal(put.clone(), &tagged)), [false, false], "{put:?}");
         }
-        assert!(!is_plain_put(&Command::Tick.encode(&tagged)));
+        assert_eq!(in_versions(Command::Tick.encode(&tagged)), [false, false]);
     }
 
     #[test]

@@ -15,6 +15,7 @@ use distdb_protocol::ops::backup::BackedUp;
 use distdb_protocol::ops::bytes;
 use distdb_protocol::ops::etcd_auth::{AuthChanged, AuthRefusal};
 use distdb_protocol::ops::forming::SecretList;
+use distdb_protocol::ops::queue::{Pushed, QueueKeys, Taken, TakenItem};
 use distdb_protocol::ops::reply::{
     self, Compacted, Lease, OpDone, Reply, Revoked, TxnDone, Written,
 };
@@ -154,6 +155,33 @@ pub enum Outcome {
     AgentRevoked(bool, Option<InvitationId>),
     /// The users or roles of etcd's clients were changed. The number is the new auth revision.
     AuthChanged(u64),
+    /// An item was added to a queue.
+    Pushed {
+        number: i64,
+        revision: u64,
+    },
+    /// A worker has taken an item of a queue; `None` if no item was free.
+    Taken(Option<ItemClaim>),
+}
+
+/// A worker's claim to an item of a queue.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ItemClaim {
+    pub id: Box<str>,
+    /// The number of this try, counting from 1.
+    pub attempt: i64,
+    pub lease: LeaseId,
+    pub revision: u64,
+    /// The item's value; `None` while the outcome is remembered for retries.
+    pub value: Option<Value>,
+}
+
+impl ItemClaim {
+    fn into_reply(self) -> TakenItem {
+        let Self { id, attempt, lease, revision, value } = self;
+        let (value, value_b64) = bytes::split(value.unwrap_or_default());
+        TakenItem { id: id.into(), value, value_b64, attempt, lease, revision }
+    }
 }
 
 /// The outcome of one operation in a simple transaction (`txn`).
@@ -218,6 +246,10 @@ impl Outcome {
                     deleted, previous, revision, duplicate,
                 ))
             }
+            Self::Pushed { number, revision } => {
+                Reply::Pushed(Pushed { id: QueueKeys::id_of(number), revision, duplicate })
+            }
+            Self::Taken(claim) => Reply::Taken(Taken { item: claim.map(ItemClaim::into_reply) }),
             Self::Secrets(ids, changed) => Reply::Secrets(SecretList::from_fields(ids, changed)),
             Self::AuthChanged(auth_revision) => Reply::AuthChanged(AuthChanged { auth_revision }),
             Self::UrlsSet(changed) => Reply::UrlsSet(UrlsSet::from_fields(changed)),
@@ -302,7 +334,10 @@ impl Remembered {
 }
 
 impl From<Outcome> for Remembered {
-    fn from(outcome: Outcome) -> Self {
+    fn from(mut outcome: Outcome) -> Self {
+        if let Outcome::Taken(Some(claim)) = &mut outcome {
+            claim.value = None;
+        }
         Self(encode_exactly(&outcome).into_boxed_slice())
     }
 }
@@ -450,6 +485,8 @@ pub enum Refused {
     Auth(AuthRefusal),
     /// The lease in the write's `fences` has ended.
     FencedByLease,
+    /// A queue's item has passed to another worker, or is gone.
+    ItemLost,
 }
 
 /// Why a command was refused, if the reason concerns invitations, cluster secrets, access rules or

@@ -16,6 +16,7 @@ mod leases;
 mod locks;
 mod modes;
 pub mod part;
+mod queue;
 mod range;
 mod scan;
 mod transaction;
@@ -200,7 +201,7 @@ impl State {
     pub fn recall(&self, payload: &[u8]) -> Option<Outcome> {
         let proposal = Proposal::read(payload)?;
         match self.known(&proposal, tagged(&proposal)) {
-            Known::Done(outcome) => Some(outcome),
+            Known::Done(outcome) => Some(self.with_item_value(&proposal.command, outcome)),
             Known::New | Known::Other | Known::Forgotten => None,
         }
     }
@@ -257,7 +258,7 @@ impl State {
                 {
                     self.sessions.remember(index, tag, hash, outcome.clone());
                 }
-                (outcome, true)
+                (self.with_item_value(&proposal.command, outcome), true)
             }
             Known::Other => (Outcome::Refused(Refused::OtherCommand), false),
             Known::Forgotten => (Outcome::Refused(Refused::Forgotten), false),
@@ -332,6 +333,7 @@ impl State {
         let is_void = matches!(
             outcome,
             Outcome::Refused(_)
+                | Outcome::Taken(None)
                 | Outcome::Txn { succeeded: false, .. }
                 | Outcome::Transacted { succeeded: false, .. }
         );
@@ -394,6 +396,9 @@ impl State {
             RaftLoggedRequest::Transact(transaction) => self.transact(transaction, step),
             RaftLoggedRequest::TransactFenced(fenced) => self.transact_fenced(fenced, step),
             RaftLoggedRequest::DeleteRange(delete) => self.delete_range(delete, step),
+            RaftLoggedRequest::QueuePush(push) => self.queue_push(push, step),
+            RaftLoggedRequest::QueueTake(take) => self.queue_take(take, step),
+            RaftLoggedRequest::QueueFinish(finish) => self.queue_finish(finish, step),
             RaftLoggedRequest::EtcdAuthChange(change) => {
                 self.accounts.change(change).map(Outcome::AuthChanged).map_err(Refused::Auth)
             }

@@ -14,6 +14,7 @@ use distdb_protocol::client::Error;
 use distdb_protocol::client::driver::{Driver, run_blocking};
 use distdb_protocol::client::queue::{self, DELAYED, QueueKeys};
 use distdb_protocol::ops::bytes::{Base64Bytes, TextBytes};
+use distdb_protocol::ops::queue::{Pushed, QueuePush};
 use distdb_protocol::ops::reply::{Item, List};
 use distdb_protocol::ops::request::{Call, Request};
 use distdb_protocol::ops::status::Status;
@@ -21,6 +22,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::cmd::jobs::queue::flags::QueuePushArgs;
+use crate::cmd::prepared_request::PreparedRequest;
 use crate::connect::client::CliNodeClient;
 use crate::error::exit::CliExitCode;
 use crate::error::{CliError, CliErrorCode};
@@ -49,7 +51,7 @@ struct QueuePushOutput {
     id: String,
 }
 
-/// Sends the requests of `push`. It keeps the code of a failed request, because the library has no
+/// Sends the requests of `push`. It keeps the code of its last request if that has failed, because the library has no
 /// codes for errors of the session file.
 struct PushDriver {
     client: CliNodeClient,
@@ -59,11 +61,14 @@ struct PushDriver {
 impl Driver for PushDriver {
     async fn send(&mut self, call: Call) -> Result<Vec<u8>, Error> {
         let outcome = self.client.call_raw(&call.request, call.once.as_ref());
-        Ok(outcome.inspect_err(|error| self.error_code = Some(error.code))?)
+        self.error_code = outcome.as_ref().err().map(|error| error.code);
+        Ok(outcome?)
     }
 
     async fn status(&mut self) -> Result<Status, Error> {
-        Ok(self.client.await_status().inspect_err(|error| self.error_code = Some(error.code))?)
+        let outcome = self.client.await_status();
+        self.error_code = outcome.as_ref().err().map(|error| error.code);
+        Ok(outcome?)
     }
 
     async fn conclude<R: DeserializeOwned>(
@@ -91,6 +96,17 @@ fn push(
         .map_err(CliError::from)
         .map_err(|error| CliError { code: driver.error_code.unwrap_or(error.code), ..error })?;
     output.answer(&CommandOutput::new(TextOutput::Extra(id.clone()), QueuePushOutput { id }))
+}
+
+/// Converts a line of `batch` into its request.
+pub(crate) fn push_in_batch(push: &QueuePushArgs) -> Result<PreparedRequest, CliError> {
+    if push.once.once.is_some() {
+        return Err(CliError::usage("queue push --once is not allowed in a batch"));
+    }
+    let request = QueuePush::new(QueueKeys::named(&push.name)?, operands::value(&push.source)?);
+    Ok(PreparedRequest::new(Request::QueuePush(request), |pushed: Pushed| {
+        CommandOutput::new(TextOutput::Extra(pushed.id.clone()), pushed)
+    }))
 }
 
 /// Whether stdin is the in-memory file in which `queue take` passes an item, and that item is

@@ -202,7 +202,7 @@ impl CommittedLedger {
     fn enter(&mut self, index: u64, entry: &Entry, known_in: u64) -> Result<(), String> {
         if let Some((stamp, bytes)) = entry.payload.command() {
             let proposals = batch::proposals(bytes);
-            let is_plain = |put: &&[u8]| batch::origin_of_plain_put(put).is_some();
+            let is_plain = |put: &&[u8]| batch::admits(put, 7);
             if proposals.len() > 1 && !proposals.iter().all(is_plain) {
                 return Err(format!("the batch at {index} has more than plain puts"));
             }

@@ -4,13 +4,13 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use distdb_protocol::client::queue::{KeptPlaces, LEAVE_MAX, Place, QueueKeys};
-use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::request::{Call, Request};
 use tokio::sync::oneshot;
 
 use crate::raw::Clock;
 use crate::shared_methods::lock;
 use crate::tokio::Client;
-use crate::tokio::lease::clean_up;
+use crate::tokio::cleanup::clean_up;
 
 /// The places of a client and its clones.
 ///
@@ -53,6 +53,6 @@ impl LeaveOnDrop {
 
 impl Drop for LeaveOnDrop {
     fn drop(&mut self) {
-        clean_up(&self.client, self.removal.take().into_iter().collect());
+        clean_up(&self.client, self.removal.take().into_iter().map(Call::new).collect());
     }
 }

@@ -69,8 +69,9 @@ impl WorkSteps {
             job = self.work_loop.next(take, worker) => job?,
         };
         let Some(job) = job else {
-            // If this takes too long, dropping `taking` goes on with it in the background.
-            let _ = timeout(LEAVE_MAX, self.taking.withdraw()).await;
+            if let Some(withdrawal) = self.taking.withdraw() {
+                let _ = timeout(LEAVE_MAX, withdrawal).await;
+            }
             return Ok(None);
         };
         Ok(Some(self.taking.item(job)))

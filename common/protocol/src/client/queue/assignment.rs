@@ -1,6 +1,6 @@
 //! The front of a queue at one revision, and the assignment of its items to workers.
 //!
-//! Workers don't race for the oldest item. Each draws a ticket, which is a key below `ready/`, and
+//! In a cluster at version 6, workers claim items by themselves. To avoid a race, each draws a ticket, which is a key below `ready/`, and
 //! the holder of the nth ticket claims the nth free item. A claim removes a ticket and a free item
 //! together, so the other workers' items stay the same, and all can claim at the same time. Tickets
 //! only avoid conflicts: the claim's own conditions keep an item from being taken twice.

@@ -9,10 +9,11 @@
 
 use crate::client::Error;
 use crate::client::driver::{Driver, call};
-use crate::client::queue::{ID_DIGITS, QueueKeys, list};
+use crate::client::queue::{QueueKeys, list};
 use crate::key::Key;
 use crate::ops::failure::ErrorCode;
 use crate::ops::keys::{Moment, Range, Read};
+use crate::ops::queue::ID_DIGITS;
 use crate::ops::reply::List;
 use crate::ops::request::Request;
 use crate::ops::scan::{Page, Scan};

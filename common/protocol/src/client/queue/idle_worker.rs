@@ -109,12 +109,19 @@ impl IdleQueueWorker {
         }
     }
 
-    /// Returns the requests that delete this worker's key from the line of idle workers. They also
-    /// delete the keys in `overtaken`, of workers ahead of it that are presumed dead.
-    pub(super) fn removal(&self, overtaken: Vec<Key>) -> Vec<Request> {
-        let own = self.position.as_ref().map(|_| self.key.clone());
-        let keys = overtaken.into_iter().take(OVERTAKEN_MAX).chain(own);
-        keys.map(|key| Request::delete(Selection::Key(key))).collect()
+    pub(super) fn is_in_line(&self) -> bool {
+        self.position.is_some()
+    }
+
+    /// Returns the keys that leave the line of idle workers together with this worker: its own, and
+    /// those in `overtaken`, of workers ahead of it that are presumed dead.
+    pub(super) fn leaving<'a>(&'a self, overtaken: &'a [Key]) -> impl Iterator<Item = &'a Key> {
+        overtaken.iter().take(OVERTAKEN_MAX).chain(self.is_in_line().then_some(&self.key))
+    }
+
+    /// Returns the requests that delete the keys of [`Self::leaving`].
+    pub(super) fn removal(&self, overtaken: &[Key]) -> Vec<Request> {
+        self.leaving(overtaken).map(|key| Request::delete(Selection::Key(key.clone()))).collect()
     }
 
     /// Records that this worker has left the line of idle workers. Stops its watch, because it does
@@ -252,7 +259,7 @@ impl IdleQueueWorker {
     fn new_watch(&self, begin_at: Time) -> Watches {
         let selection = match &self.ahead {
             Some((key, _)) => Selection::Key(key.clone()),
-            None => Selection::Prefix(self.queue.prefix.clone()),
+            None => Selection::Prefix(self.queue.prefix().to_owned()),
         };
         let request = Request::Watch(Watch { progress: Some(PROGRESS), ..Watch::new(selection) });
         Watches::new(begin_at, vec![request], self.policy)

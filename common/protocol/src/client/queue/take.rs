@@ -1,24 +1,26 @@
-//! A queue's worker: it waits for items, and claims them under a lease that ends when it is idle.
+//! A queue's worker: it takes a free item, or waits for one in the line of idle workers.
 
 use std::time::Duration;
 
 use serde::de::IgnoredAny;
 
 use crate::client::driver::{Driver, call};
-use crate::client::queue::QueueKeys;
 use crate::client::queue::assignment::QueueItemsAndWaiters;
+use crate::client::queue::before_finalize::{self, TicketClaim, ticket};
 use crate::client::queue::idle_worker::IdleQueueWorker;
-use crate::client::queue::job::{ItemClaim, Job, JobOptions};
+use crate::client::queue::job::{Job, JobOptions, LeaseState};
 use crate::client::queue::kept_places::Place;
 use crate::client::queue::position::IdleWorkerAction;
 use crate::client::watch::{Event, Watches};
-use crate::client::{Error, Policy};
+use crate::client::{Error, Policy, decode};
 use crate::identity::LeaseId;
 use crate::key::Key;
 use crate::ops::keys::Put;
-use crate::ops::request::Request;
+use crate::ops::locks::NamedLease;
+use crate::ops::queue::{ItemOutcome, QueueFinish, QueueKeys, QueueTake, Taken, TakenItem};
+use crate::ops::request::{Call, Request, RequestTag};
 use crate::ops::txn::Txn;
-use crate::time::Time;
+use crate::time::{Time, millis};
 use crate::value::Value;
 
 /// What [`Take`] needs besides requests: a clock, at most one lease, and a connection for a watch.
@@ -31,6 +33,19 @@ pub trait TakeDriver {
 
     /// Returns the time on the clock that [`Self::next_event`] uses.
     fn now(&self) -> Time;
+
+    /// Returns the time on the clock by which leases are renewed.
+    fn lease_clock(&self) -> Time;
+
+    /// Returns a new request id, if the worker can be cancelled while its request is in flight.
+    fn request_id(&mut self) -> Option<RequestTag> {
+        None
+    }
+
+    /// Makes `lease` the worker's lease, and returns once enough of its `ttl` is left to start work.
+    /// Its request was first sent at `sent`, by [`Self::lease_clock`].
+    async fn adopt_lease(&mut self, lease: LeaseId, ttl: Duration, sent: Time)
+    -> Result<(), Error>;
 
     /// Returns the worker's lease, if it has one.
     fn lease(&self) -> Option<LeaseId>;
@@ -89,12 +104,29 @@ pub struct Take {
     /// What the worker's keys show as their owner.
     worker: Value,
     idle: IdleQueueWorker,
-    /// The claim that may have been applied, but whose item the caller has not got yet.
-    claim: Option<ItemClaim>,
+    /// The `queue_take` that may have been applied, but whose item the caller has not got yet.
+    open_take: Option<Call>,
+    /// The same for a cluster at version 6.
+    claim: Option<TicketClaim>,
+    /// The leases of items that have no tries left, but could not be moved. They keep these items
+    /// out of the way while the worker looks for another.
+    unmoved: Vec<LeaseId>,
     prefers_least_tried: bool,
 }
 
-/// The result of reading the queue once and acting on it.
+/// What a worker has learned while it looks for an item.
+#[derive(Default)]
+struct Search {
+    /// Whether the cluster has refused `queue_take`. Each search asks again, so that a running
+    /// worker notices `upgrade finalize`.
+    uses_tickets: bool,
+    has_found_nothing: bool,
+    /// Why an item without tries left could not be moved to the queue `NAME.failed`. It is reported
+    /// only if there is no other item.
+    move_error: Option<Error>,
+}
+
+/// The result of one step of a [`Search`].
 enum QueuePollOutcome {
     Claimed(Job),
     LookAgain,
@@ -111,7 +143,16 @@ impl Take {
         policy: Policy,
     ) -> Self {
         let idle = IdleQueueWorker::new(queue.clone(), id, policy);
-        Self { queue, options, worker, idle, claim: None, prefers_least_tried: false }
+        Self {
+            queue,
+            options,
+            worker,
+            idle,
+            open_take: None,
+            claim: None,
+            unmoved: Vec::new(),
+            prefers_least_tried: false,
+        }
     }
 
     /// Claims the next item, waiting through outages. Returns `None` if the worker is interrupted,
@@ -169,15 +210,22 @@ impl Take {
         self.idle.resume_place(place);
     }
 
-    /// Returns the requests to send, in this order and before its lease is revoked, when the worker
-    /// stops. They remove it from the line of idle workers, and undo an unfinished claim.
-    pub fn withdrawal(&self) -> Vec<Request> {
-        self.claim.iter().map(ItemClaim::withdrawal).chain(self.idle.removal(Vec::new())).collect()
+    /// Returns the calls to send, in this order and before its lease is revoked, when the worker
+    /// stops. They undo an unfinished claim, and remove the worker from the line of idle workers.
+    /// Pass each answer to [`return_of_item`].
+    pub fn withdrawal(&self) -> Vec<Call> {
+        let claim = self.claim.iter().map(TicketClaim::withdrawal);
+        let unmoved =
+            self.unmoved.iter().map(|lease| Request::LeaseRevoke(NamedLease::new(*lease)));
+        let requests = claim.chain(unmoved).chain(self.idle.removal(&[]));
+        self.open_take.iter().cloned().chain(requests.map(Call::new)).collect()
     }
 
-    /// Records that the requests of [`Self::withdrawal`] were sent.
+    /// Records that the calls of [`Self::withdrawal`] were sent.
     pub fn on_withdrawn(&mut self, driver: &mut impl TakeDriver) {
+        self.open_take = None;
         self.claim = None;
+        self.unmoved.clear();
         self.idle.on_removed(driver);
     }
 
@@ -187,64 +235,61 @@ impl Take {
         driver: &mut impl TakeDriver,
         no_wait: bool,
     ) -> Result<Option<Job>, Error> {
-        let mut move_error = None;
+        self.unmoved.clear();
+        let mut search = Search::default();
         while !driver.is_interrupted() {
-            let outcome = self.step(driver, no_wait, &mut move_error).await;
+            let outcome = self.step(driver, no_wait, &mut search).await;
+            self.open_take = None;
             self.claim = None;
             match outcome {
                 Ok(QueuePollOutcome::Claimed(job)) => return Ok(Some(job)),
                 Ok(QueuePollOutcome::LookAgain) => {}
-                Ok(QueuePollOutcome::NoneFree) => return move_error.map_or(Ok(None), Err),
+                Ok(QueuePollOutcome::NoneFree) => return search.move_error.map_or(Ok(None), Err),
                 Err(error) if error.is_lease_over() => driver.abandon(),
+                Err(error) if !search.uses_tickets && before_finalize::is_needed_after(&error) => {
+                    search.uses_tickets = true;
+                }
                 Err(error) => return Err(error),
             }
         }
         Ok(None)
     }
 
-    /// Reads the queue, and takes the next step towards claiming an item.
-    ///
-    /// An item that has no tries left is moved to the queue `NAME.failed`. If that fails, the error
-    /// is stored in `move_error` rather than returned, so that the worker can go on to the next
-    /// item.
+    /// Takes the next step towards claiming an item.
     async fn step(
         &mut self,
         driver: &mut impl TakeDriver,
         no_wait: bool,
-        move_error: &mut Option<Error>,
+        search: &mut Search,
     ) -> Result<QueuePollOutcome, Error> {
+        let must_end = no_wait || search.move_error.is_some();
+        if !search.uses_tickets && !self.idle.is_in_line() {
+            // A worker that is not idle may take any free item, so it need not read the queue.
+            if !search.has_found_nothing {
+                return self.take(driver, &[], search).await;
+            }
+            if must_end {
+                return Ok(QueuePollOutcome::NoneFree);
+            }
+        }
         let view = QueueItemsAndWaiters::read(driver.requests(), &self.queue).await?;
         if let Some(lease) = driver.lease()
-            && let Some(mut item) = view.assigned_to(&self.queue.ticket(lease))
+            && let Some(item) = view.assigned_to(&ticket(&self.queue, lease))
         {
-            if self.prefers_least_tried {
-                item = view.least_tried(driver.requests(), &self.queue, &item).await?;
-            }
-            let id = self.queue.id(&item).to_owned();
-            let claim =
-                self.claim.insert(ItemClaim { queue: self.queue.clone(), id, lease }).clone();
-            let claimed = claim.send(driver.requests(), self.worker.clone(), self.options).await?;
-            let Some(job) = claimed else { return Ok(QueuePollOutcome::LookAgain) };
-            if !job.is_exhausted() {
-                self.prefers_least_tried = false;
-                driver.fresh_lease(self.options.ttl).await?;
-                return Ok(QueuePollOutcome::Claimed(job));
-            }
-            match job.fail(driver.requests()).await {
-                Ok(()) => driver.report(Notice::Moved(&job.id))?,
-                Err(error) => *move_error = Some(error).filter(|error| !error.is_lease_over()),
-            }
-            return Ok(QueuePollOutcome::LookAgain);
+            return self.claim_with_ticket(driver, &view, item, lease, search).await;
         }
         let ahead = match self.idle.plan(&view, driver.now()) {
-            IdleWorkerAction::Take { overtaken } => {
-                self.draw_ticket(driver, overtaken).await?;
+            IdleWorkerAction::Take { overtaken } if search.uses_tickets => {
+                self.draw_ticket(driver, &overtaken).await?;
                 return Ok(QueuePollOutcome::LookAgain);
+            }
+            IdleWorkerAction::Take { overtaken } => {
+                return self.take(driver, &overtaken, search).await;
             }
             IdleWorkerAction::WatchQueue => None,
             IdleWorkerAction::WatchAhead(key, until) => Some((key, until)),
         };
-        if no_wait || move_error.is_some() {
+        if must_end {
             return Ok(QueuePollOutcome::NoneFree);
         }
         driver.release().await;
@@ -255,17 +300,100 @@ impl Take {
         Ok(QueuePollOutcome::NoneFree)
     }
 
+    /// Sends a `queue_take`. If that gets an item, this worker and the `overtaken` ones leave the
+    /// line of idle workers.
+    async fn take(
+        &mut self,
+        driver: &mut impl TakeDriver,
+        overtaken: &[Key],
+        search: &mut Search,
+    ) -> Result<QueuePollOutcome, Error> {
+        let mut take = QueueTake::new(self.queue.clone(), millis(self.options.ttl));
+        take.worker = self.worker.clone();
+        take.least_tried = self.prefers_least_tried;
+        take.woken =
+            self.idle.leaving(overtaken).map(|key| self.queue.id(key).to_owned()).collect();
+        let call = Call { tag: driver.request_id(), ..Call::new(Request::QueueTake(take)) };
+        self.open_take = call.tag.is_some().then(|| call.clone());
+        let sent = driver.lease_clock();
+        let taken: Taken = decode::result(&driver.requests().send(call).await?)?;
+        search.has_found_nothing = taken.item.is_none();
+        let Some(item) = taken.item else { return Ok(QueuePollOutcome::LookAgain) };
+        self.idle.on_removed(driver);
+        let mut job = Job::new(item, self.queue.clone(), self.options, LeaseState::OfItem)?;
+        if job.is_exhausted() {
+            self.give_up(driver, &mut job, search).await?;
+            self.unmoved.extend((!job.has_ended_lease()).then(|| job.lease()));
+            return Ok(QueuePollOutcome::LookAgain);
+        }
+        // The worker may still have a lease from before `upgrade finalize`.
+        driver.release().await;
+        driver.adopt_lease(job.lease(), self.options.ttl, sent).await?;
+        self.prefers_least_tried = false;
+        Ok(QueuePollOutcome::Claimed(job))
+    }
+
+    /// Moves an item that has no tries left to the queue `NAME.failed`.
+    async fn give_up(
+        &self,
+        driver: &mut impl TakeDriver,
+        job: &mut Job,
+        search: &mut Search,
+    ) -> Result<(), Error> {
+        match job.fail(driver.requests()).await {
+            Ok(()) => driver.report(Notice::Moved(&job.id))?,
+            Err(error) => search.move_error = Some(error).filter(|error| !error.is_lease_over()),
+        }
+        Ok(())
+    }
+
+    /// Claims `item`, which `view` assigns to the ticket of `lease`, or the least tried item.
+    async fn claim_with_ticket(
+        &mut self,
+        driver: &mut impl TakeDriver,
+        view: &QueueItemsAndWaiters,
+        mut item: Key,
+        lease: LeaseId,
+        search: &mut Search,
+    ) -> Result<QueuePollOutcome, Error> {
+        if self.prefers_least_tried {
+            item = view.least_tried(driver.requests(), &self.queue, &item).await?;
+        }
+        let id = self.queue.id(&item).to_owned();
+        let claim = self.claim.insert(TicketClaim { queue: self.queue.clone(), id, lease }).clone();
+        let Some(item) = claim.send(driver.requests(), self.worker.clone()).await? else {
+            return Ok(QueuePollOutcome::LookAgain);
+        };
+        let mut job = Job::new(item, self.queue.clone(), self.options, LeaseState::OfWorker)?;
+        if job.is_exhausted() {
+            self.give_up(driver, &mut job, search).await?;
+            return Ok(QueuePollOutcome::LookAgain);
+        }
+        self.prefers_least_tried = false;
+        driver.fresh_lease(self.options.ttl).await?;
+        Ok(QueuePollOutcome::Claimed(job))
+    }
+
     async fn draw_ticket(
         &mut self,
         driver: &mut impl TakeDriver,
-        overtaken: Vec<Key>,
+        overtaken: &[Key],
     ) -> Result<(), Error> {
         let lease = driver.fresh_lease(self.options.ttl).await?;
-        let put = Put::new(self.queue.ticket(lease), self.worker.clone());
+        let put = Put::new(ticket(&self.queue, lease), self.worker.clone());
         let mut then = self.idle.removal(overtaken);
         then.push(Request::Put(Put { lease: Some(lease), ..put }));
         call::<IgnoredAny>(driver.requests(), Request::Txn(Txn { then, ..Txn::new() })).await?;
         self.idle.on_removed(driver);
         Ok(())
     }
+}
+
+/// If `answer` has an item for `request`, a call of [`Take::withdrawal`], returns the request that
+/// gives the item back without using a try.
+pub fn return_of_item(request: &Request, answer: &[u8]) -> Option<Request> {
+    let Request::QueueTake(take) = request else { return None };
+    let TakenItem { id, lease, revision, .. } = decode::result::<Taken>(answer).ok()?.item?;
+    let finish = QueueFinish::new(take.queue.clone(), id, lease, revision, ItemOutcome::Returned);
+    Some(Request::QueueFinish(finish))
 }

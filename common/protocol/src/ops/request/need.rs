@@ -16,6 +16,8 @@ pub enum Need {
     Write,
     /// Needs both the `read` and the `write` right for the key.
     Change,
+    /// Needs the `read` and `write` rights for the keys of each queue that it names.
+    Queue,
     /// Needs the `lock` right for the lock's name.
     Lock,
     /// Needs the `lock` or the `read` right for the lock's name.

@@ -68,6 +68,7 @@ macro_rules! options {
                     R::Txn(_) | R::Transact(_) | R::TransactFenced(_) | R::DeleteRange(_)
                     | R::PutMany(_) | R::Compact(_) | R::LeaseGrant(_) | R::LeaseRevoke(_)
                     | R::LeaseGrantUnlogged(_) | R::LeaseKeepAliveUnlogged(_)
+                    | R::QueuePush(_) | R::QueueTake(_) | R::QueueFinish(_)
                     | R::Init(_) | R::Secrets(_) | R::EtcdAuthChange(_)
                     | R::LeaseKeepAlive(_) | R::LeaseShow(_) | R::Lock(_) | R::Elect(_)
                     | R::Unlock(_) | R::Resign(_) | R::ModeSet(_) | R::MemberRemove(_)

@@ -89,6 +89,13 @@ impl<'a> KeyAccess<'a> {
         Self { reveals: true, is_numeric: true, ..Self::new(Action::Store, key) }
     }
 
+    /// Describes an operation that reads the keys in a queue's `folder`, and stores `value` there,
+    /// or removes keys if there is no value.
+    pub(super) fn in_folder(folder: &'a str, value: Option<&'a Value>) -> Self {
+        let action = if value.is_some() { Action::Store } else { Action::Remove };
+        Self { reveals: true, value, ..Self::new(action, Keys::Prefix(folder)) }
+    }
+
     pub(super) fn compare(keys: impl Into<Keys<'a>>, target: &'a Target) -> Self {
         let expected = if let Target::Value(value) = target { Some(value) } else { None };
         let is_numeric = matches!(target, Target::Number(_));

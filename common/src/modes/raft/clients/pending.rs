@@ -12,8 +12,8 @@
 //! yet to come back. A write that was lost with its leader may be in the next leader's log. It is
 //! then ahead of everything that is sent to the next leader.
 //!
-//! The one exception is the renewal of a lease, which overtakes the writes that a busy leader holds
-//! back.
+//! There are two exceptions. The renewal of a lease overtakes the writes that a busy leader holds
+//! back. And a `queue_take` that sees no free item begins as a read, which has no place in the order.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -282,6 +282,17 @@ impl PendingRequests {
             pending.action = RequestDispatch::Read(query.into());
             pending.is_uncertain = true; // Then a failure never says that nothing was done.
         });
+    }
+
+    /// Turns the pending read `id` into the write `action`, which waits to be sent to the leader.
+    pub(super) fn become_write(&mut self, id: RequestId, action: RequestDispatch) {
+        self.change(id, |pending| {
+            pending.action = action;
+            pending.index = None;
+            pending.is_uncertain = false; // A read has changed nothing, even if it was lost.
+        });
+        self.retry(id);
+        self.wake();
     }
 
     /// Records that the lock request `id` has entered the lock's queue with the fencing token

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use distdb_protocol::ops::failure::{DiskFullPeriod, ErrorCode, Failure, disk_full};
+use distdb_protocol::ops::queue::check_quota_for_push;
 use distdb_protocol::ops::request::{ONCE_BYTES_MAX, Request};
 use distdb_protocol::sizes::UNCOMMITTED_BYTES_MAX;
 use distdb_protocol::term::Index;
@@ -124,6 +125,11 @@ impl WriteAdmission {
         self.check_once(replica, quota, proposal)?;
         let needed = proposal.len() as u64;
         let taken = replica.quota_used() + replica.raft().unapplied_bytes() + held_bytes;
+        if let Err(failure) = check_quota_for_push(needed, taken, quota)
+            && matches!(request_unless_put(proposal), Some(Request::QueuePush(_)))
+        {
+            return Err(failure);
+        }
         if taken + needed <= quota || !grows(proposal) {
             return Ok(());
         }
@@ -183,11 +189,9 @@ pub(super) fn answers_max(quota: u64) -> u64 {
     quota / 4
 }
 
-/// Decodes a proposal's request, so that the caller can check whether it copies a key's value
-/// (`keep_value`) or renews a lease.
-///
-/// Returns `None` for a plain put, which does neither. That saves decoding the most common write.
-pub(super) fn may_copy(proposal: &[u8]) -> Option<Request> {
+/// Decodes a proposal's request, or returns `None` for a put. That saves decoding the most common
+/// write, for callers that look for other requests, such as one that renews a lease.
+pub(super) fn request_unless_put(proposal: &[u8]) -> Option<Request> {
     /// How an encoded put begins: the variant numbers of `Command::Asked` and `Request::Put`.
     const PUT: [u8; 2] = [0, 0];
     let (_, command): (Origin, &[u8]) = postcard::take_from_bytes(proposal).ok()?;

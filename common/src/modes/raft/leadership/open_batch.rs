@@ -1,7 +1,6 @@
-//! Collects the plain puts of one round of the event loop, so that they share a log entry.
+//! Collects the puts of one round of the event loop, so that they share a log entry.
 
 use bytes::Bytes;
-use distdb_protocol::identity::NodeId;
 use distdb_store::kv::batch;
 
 use crate::modes::raft::responder::LeaderRequestOrigin;
@@ -25,42 +24,19 @@ pub(super) struct OpenBatch {
     /// Who waits for each of `puts`.
     pub(super) requesters: Vec<LeaderRequestOrigin>,
     pub(super) bytes: usize,
-    last_sender: Option<Sender>,
-}
-
-/// Tells the clients apart, as far as the leader can.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Sender {
-    /// The client's part of the request id.
-    Client(u128),
-    Connection(u64),
-    Peer(NodeId),
 }
 
 impl OpenBatch {
-    /// Returns the sender of `proposal` if it may be part of a batch.
-    pub(super) fn admit(proposal: &[u8], by: LeaderRequestOrigin) -> Option<Sender> {
-        if proposal.len() > PUT_BYTES_MAX {
-            return None;
-        }
-        match (batch::origin_of_plain_put(proposal)?.tag, by) {
-            (Some(tag), _) => Some(Sender::Client(tag.client)),
-            (None, LeaderRequestOrigin::Client(id)) => Some(Sender::Connection(id.connection)),
-            (None, LeaderRequestOrigin::Peer { node, .. }) => Some(Sender::Peer(node)),
-            (None, LeaderRequestOrigin::Itself) => None,
-        }
+    /// Whether `proposal` may be part of a batch in a cluster at `version`.
+    pub(super) fn admits(proposal: &[u8], version: u32) -> bool {
+        proposal.len() <= PUT_BYTES_MAX && batch::admits(proposal, version)
     }
 
-    /// Whether `put` can join this batch. Two successive puts of one client don't share one. So
-    /// while a single client writes, the log's index in `status` still rises by one for each put.
-    pub(super) fn can_take(&self, put: &[u8], sender: Sender) -> bool {
-        self.last_sender != Some(sender)
-            && self.puts.len() < PUTS_MAX
-            && self.bytes + put.len() <= BYTES_MAX
+    pub(super) fn has_space_for(&self, put: &[u8]) -> bool {
+        self.puts.len() < PUTS_MAX && self.bytes + put.len() <= BYTES_MAX
     }
 
-    pub(super) fn add(&mut self, put: Bytes, sender: Sender, requester: LeaderRequestOrigin) {
-        self.last_sender = Some(sender);
+    pub(super) fn add(&mut self, put: Bytes, requester: LeaderRequestOrigin) {
         self.bytes += put.len();
         self.puts.push(put);
         self.requesters.push(requester);

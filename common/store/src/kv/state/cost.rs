@@ -4,6 +4,8 @@
 //! runs in the background, and never affect a result.
 
 use distdb_protocol::ops::keys::Compact;
+use distdb_protocol::ops::needs::Need;
+use distdb_protocol::ops::queue::QueueTake;
 use distdb_protocol::ops::request::Request;
 use distdb_protocol::ops::scan::{Scan, Sort};
 use distdb_protocol::ops::span::Span;
@@ -55,6 +57,8 @@ impl State {
             self.leases.get(revoke.lease).map_or(0, |lease| self.cost_of_ending_lease(lease))
         } else if let Request::Compact(compact) = request {
             self.cost_of_compaction(*compact)
+        } else if request.need() == Need::Queue {
+            self.cost_in_queue(request)
         } else {
             self.cost_of_accesses(request)
         }
@@ -118,6 +122,18 @@ impl State {
             Action::Read | Action::Compare => keys + bytes / BYTES_PER_LOOK,
             Action::Await | Action::Name => 0,
         }
+    }
+
+    /// Estimates the cost of an operation on a queue, which changes only a few of the queue's keys.
+    fn cost_in_queue(&self, request: &Request) -> u64 {
+        let more = if let Request::QueueFinish(finish) = request {
+            self.leases.get(finish.lease).map_or(0, |lease| self.cost_of_ending_lease(lease))
+        } else if let Request::QueueTake(QueueTake { queue, least_tried: true, .. }) = request {
+            WRITE_COST * self.count(&Span::prefix(&queue.range("tries/").prefix), None)
+        } else {
+            0
+        };
+        3 * WRITE_COST + more
     }
 
     fn cost_of_ending_lease(&self, lease: &Lease) -> u64 {

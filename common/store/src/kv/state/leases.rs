@@ -34,15 +34,17 @@ impl State {
         Ok(Outcome::Leased { lease, ttl_ms, keys: 0 })
     }
 
-    /// Creates the lease for a put with a TTL. The lease belongs to that single key.
-    pub(super) fn grant_own(
+    /// Creates a lease as a part of another command. If `is_own`, the lease belongs to a single key,
+    /// as that of a put with a TTL does.
+    pub(super) fn grant_new(
         &mut self,
         ttl_ms: u64,
+        is_own: bool,
         step: &EntryApplyContext<'_>,
     ) -> Result<LeaseId, Refused> {
         self.check_lease_limit()?;
         let lease = self.unused_lease_id(step.index);
-        self.leases.grant(lease, ttl_ms, self.log_ms, true, step.owner.cloned());
+        self.leases.grant(lease, ttl_ms, self.log_ms, is_own, step.owner.cloned());
         Ok(lease)
     }
 

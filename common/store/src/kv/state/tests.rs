@@ -2,6 +2,7 @@ mod adapter;
 mod invariants;
 mod oracle;
 mod past_reads;
+mod queues;
 mod ranges;
 mod scenarios;
 

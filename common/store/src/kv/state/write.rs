@@ -26,7 +26,7 @@ impl State {
         self.check_previous(key, *previous, step)?;
         let lease = match (put.lease, put.ttl_ms) {
             (Some(lease), _) => Some(self.existing_lease(lease)?),
-            (None, Some(ttl_ms)) => Some(self.grant_own(ttl_ms, step)?),
+            (None, Some(ttl_ms)) => Some(self.grant_new(ttl_ms, true, step)?),
             (None, None) => None,
         };
         self.revision += 1;
@@ -121,8 +121,7 @@ impl State {
         Ok(Outcome::Counted { value, revision })
     }
 
-    /// Adds `delta` to the counter `key` at `revision`, and returns the sum. A missing key counts
-    /// as 0. The key keeps its lease.
+    /// Adds `delta` to the counter `key` at `revision`, and returns the sum.
     pub(super) fn add_at(
         &mut self,
         key: &Key,
@@ -130,20 +129,28 @@ impl State {
         revision: u64,
         author: &Author,
     ) -> Result<i64, Refused> {
+        let sum = self.sum_with(key, delta)?;
+        self.store_number(key, sum, revision, author);
+        Ok(sum)
+    }
+
+    /// Returns the sum of the counter `key` and `delta`. A missing key counts as 0.
+    pub(super) fn sum_with(&self, key: &Key, delta: i64) -> Result<i64, Refused> {
         self.check_raft(key.as_str())?;
-        let held = self.store.get(key);
-        let lease = held.and_then(|item| item.lease);
-        let before: i64 = match held {
+        let before: i64 = match self.store.get(key) {
             None => 0,
             Some(item) => {
                 let text = std::str::from_utf8(item.bytes()).map_err(|_| Refused::NotANumber)?;
                 text.trim().parse().map_err(|_| Refused::NotANumber)?
             }
         };
-        let after = before.checked_add(delta).ok_or(Refused::Overflow)?;
-        let value = after.to_string();
-        self.store_at(key.clone(), value.as_bytes(), lease, revision, author);
-        Ok(after)
+        before.checked_add(delta).ok_or(Refused::Overflow)
+    }
+
+    /// Stores `number` in the counter `key`, which keeps its lease.
+    pub(super) fn store_number(&mut self, key: &Key, number: i64, revision: u64, author: &Author) {
+        let lease = self.store.get(key).and_then(|item| item.lease);
+        self.store_at(key.clone(), number.to_string().as_bytes(), lease, revision, author);
     }
 
     /// Returns the keys that begin with `prefix`, omitting those that are not in raft mode.

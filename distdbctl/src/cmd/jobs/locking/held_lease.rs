@@ -46,8 +46,13 @@ pub(crate) struct HeldLease {
 impl HeldLease {
     /// Grants a new lease with `ttl`, and waits until enough of it is left to start a command.
     pub(crate) fn begin(client: CliNodeClient, ttl: Duration) -> Result<Self, CliError> {
-        let output = CliOutputStreams::new(&client.globals);
         let acquire = Acquire::lease(Clock::Boot.now(), ttl, client.policy());
+        Self::acquire(client, acquire)
+    }
+
+    /// Runs `acquire`, which wants no lock, until enough of its lease is left to start a command.
+    pub(crate) fn acquire(client: CliNodeClient, acquire: Acquire) -> Result<Self, CliError> {
+        let output = CliOutputStreams::new(&client.globals);
         let mut pending = PendingLock::new(client, acquire, None);
         while pending.wait(None, || false, &output)? != Some(Event::Held(None)) {}
         Ok(pending.into_lease().expect("a lease is held"))

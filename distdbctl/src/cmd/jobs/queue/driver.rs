@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use distdb_client::raw::Clock;
+use distdb_protocol::client::acquire::Acquire;
 use distdb_protocol::client::queue::{Notice, TakeDriver, WorkDriver};
 use distdb_protocol::client::watch::{Event, Watches};
 use distdb_protocol::client::{Error, Machine};
@@ -41,6 +42,22 @@ impl TakeDriver for CliTakeDriver<'_> {
 
     fn now(&self) -> Time {
         Clock::Monotonic.now()
+    }
+
+    fn lease_clock(&self) -> Time {
+        Clock::Boot.now()
+    }
+
+    async fn adopt_lease(
+        &mut self,
+        lease: LeaseId,
+        ttl: Duration,
+        sent: Time,
+    ) -> Result<(), Error> {
+        self.cluster = Some(self.client.cluster_id()?);
+        let granted = Acquire::granted(lease, ttl, sent, self.client.policy());
+        self.held_lease = Some(HeldLease::acquire(self.client.another(), granted)?);
+        Ok(())
     }
 
     fn lease(&self) -> Option<LeaseId> {

@@ -18,7 +18,7 @@ use crate::process::run::UserCommand;
 use crate::process::signals::UnixSignalReader;
 
 pub(super) fn work(
-    job: &Job,
+    job: &mut Job,
     take: &QueueTakeArgs,
     held_lease: &mut HeldLease,
     cluster: ClusterId,

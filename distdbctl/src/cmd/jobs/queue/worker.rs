@@ -7,6 +7,7 @@ use distdb_protocol::client::queue::{
     Job, JobOptions, LEAVE_MAX, QueueKeys, Take, TakeDriver, WorkLoop,
 };
 use distdb_protocol::client::retry::Awaits;
+use distdb_protocol::ops::request::Call;
 use serde::de::IgnoredAny;
 
 use crate::cmd::jobs::locking;
@@ -55,7 +56,7 @@ pub(super) fn take(
     let work_loop = WorkLoop::new(options, wait, args.max_pause);
     let mut worker = QueueWorker { take, work_loop, driver };
     let end = worker.serve();
-    for request in worker.take.withdrawal() {
+    for Call { request, .. } in worker.take.withdrawal() {
         let _ = worker.driver.client.call_until::<IgnoredAny>(&request, Deadline::after(LEAVE_MAX));
     }
     run_blocking(worker.driver.release());
@@ -72,12 +73,14 @@ impl QueueWorker<'_> {
     fn serve(&mut self) -> Result<ProcessTermination, CliError> {
         let CliTakeDriver { args, signals, output, .. } = self.driver;
         let mut when_empty = None;
-        while let Some(job) = run_blocking(self.work_loop.next(&mut self.take, &mut self.driver))? {
+        while let Some(mut job) =
+            run_blocking(self.work_loop.next(&mut self.take, &mut self.driver))?
+        {
             if !args.repeats {
-                return self.work(&job).map(ProcessTermination::With);
+                return self.work(&mut job).map(ProcessTermination::With);
             }
             let fail = |error| CliOutputStreams::with_style(output.style()).fail(&error);
-            let exit = self.work(&job).unwrap_or_else(fail);
+            let exit = self.work(&mut job).unwrap_or_else(fail);
             if self.driver.held_lease.as_ref().is_some_and(HeldLease::is_left_to_expire) {
                 // A process of this job has survived SIGKILL, so start no other job.
                 return Ok(ProcessTermination::With(exit));
@@ -91,12 +94,18 @@ impl QueueWorker<'_> {
         Ok(signals.ending().map_or(when_empty, ProcessTermination::By))
     }
 
-    fn work(&mut self, job: &Job) -> Result<CliExitCode, CliError> {
+    fn work(&mut self, job: &mut Job) -> Result<CliExitCode, CliError> {
         let CliTakeDriver { args, signals, output, .. } = self.driver;
         let held = self.driver.held_lease.as_mut().zip(self.driver.cluster);
         let (held_lease, cluster) = held.expect("an item is claimed under a lease");
         let outcome = job::work(job, args, held_lease, cluster, signals, output);
-        if outcome == Ok(CliExitCode::DONE) || held_lease.is_left_to_expire() {
+        if held_lease.is_left_to_expire() {
+            return outcome;
+        }
+        if job.has_ended_lease() {
+            self.driver.held_lease = None;
+        }
+        if outcome == Ok(CliExitCode::DONE) {
             return outcome;
         }
         if args.repeats && outcome.is_ok() {
