@@ -14,6 +14,7 @@ pub mod leases;
 mod ledger;
 mod matching;
 mod persistence;
+pub mod queues;
 mod soundness;
 mod streams;
 pub mod watches;
@@ -147,6 +148,15 @@ impl RaftChecks {
     /// Fails if the cluster has ended that lease or released that lock.
     pub fn judge_belief(&self, belief: &leases::LeaseBelief) -> Result<(), Violation> {
         named("leases outlast their holders' deadlines", leases::judge(self.ledger.state(), belief))
+    }
+
+    /// Checks what the client library has reported to a user of the queue.
+    ///
+    /// # Errors
+    ///
+    /// Fails unless a committed push has added that item.
+    pub fn judge_worker(&self, report: &queues::WorkerReport) -> Result<(), Violation> {
+        named("workers get what was pushed", self.ledger.items.judge(report))
     }
 
     /// Returns a lease with a TTL of at most `ttl` that still exists in the committed state.

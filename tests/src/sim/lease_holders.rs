@@ -6,29 +6,26 @@
 //! library allows. [`crate::check::raft::leases`] checks that the holder really has the lease and
 //! lock that it believes to have: whenever it wakes, and at the last instant before its deadline.
 
-mod link;
-
 use std::time::Duration;
 
 use common::step::{Answer, RequestId};
 use distdb_protocol::client::acquire::{self, Acquire, Event};
 use distdb_protocol::client::lease::{KeepAlive, Validity};
 use distdb_protocol::client::lock::LockSpec;
-use distdb_protocol::client::retry::{Attempts, RequestIds, Step};
+use distdb_protocol::client::retry::{Attempts, RequestIds};
 use distdb_protocol::client::{Error, Machine, Patience};
 use distdb_protocol::identity::LeaseId;
 use distdb_protocol::key::Key;
-use distdb_protocol::ops::failure::Applied;
 use distdb_protocol::ops::locks::{NamedLease, Sharing};
 use distdb_protocol::ops::reply::Lease;
 use distdb_protocol::ops::request::{Call, Request};
 use distdb_protocol::time::Time;
 use distdb_protocol::value::Value;
 use distdb_store::check::Violation;
-use link::HolderConnection;
 
+use super::client_connection::{ClientConnection, RetriedCall};
 use super::machine::Clock;
-use super::raft_clients::{CALLERS, lost, policy};
+use super::raft_clients::{CALLERS, policy};
 use super::txn_and_lease_requests::LEASES;
 use super::world::{ScheduledEvent, World};
 use crate::check::raft::leases::LeaseBelief;
@@ -63,8 +60,8 @@ struct LeaseHolder {
     seed: u64,
     clock: Clock,
     ids: RequestIds,
-    lease_link: HolderConnection,
-    claim_link: HolderConnection,
+    lease_link: ClientConnection,
+    claim_link: ClientConnection,
     phase: HolderPhase,
     /// By the world's clock, as is the next.
     paused_until: Time,
@@ -82,15 +79,7 @@ enum HolderPhase {
 #[derive(Debug)]
 struct Acquiring {
     acquire: Acquire,
-    granting: Option<GrantingLease>,
-}
-
-#[derive(Debug)]
-struct GrantingLease {
-    attempts: Attempts,
-    /// When the next attempt is due, or the open one has timed out.
-    due: Time,
-    is_open: bool,
+    granting: Option<RetriedCall>,
 }
 
 #[derive(Debug)]
@@ -116,8 +105,8 @@ impl World {
                 seed,
                 clock,
                 ids: RequestIds::new(seed.into()),
-                lease_link: HolderConnection::default(),
-                claim_link: HolderConnection::default(),
+                lease_link: ClientConnection::default(),
+                claim_link: ClientConnection::default(),
                 phase: HolderPhase::Idle { until: Time(self.dice.about(TTL / 2)) },
                 paused_until: self.now,
                 wake_at: self.now,
@@ -189,7 +178,7 @@ impl LeaseHolder {
         let timers = match &self.phase {
             HolderPhase::Idle { until } => [Some(*until), None],
             HolderPhase::Acquiring(acquiring) => match &acquiring.granting {
-                Some(granting) => [Some(granting.due), None],
+                Some(granting) => [Some(granting.due()), None],
                 None => [Some(acquiring.acquire.wake_at()), None],
             },
             HolderPhase::Keeping(keeping) => [keeping.keep_alive.wake_at(), Some(keeping.done_at)],
@@ -275,9 +264,10 @@ impl LeaseHolder {
     ) -> Result<Option<Event>, Error> {
         loop {
             if let Some(open) = granting {
-                let Some(outcome) = self.grant(open, now, world) else { return Ok(None) };
+                let outcome = open.turn::<Lease>(&mut self.lease_link, &mut self.ids, now, world);
+                let Some(outcome) = outcome else { return Ok(None) };
                 *granting = None;
-                acquire.on_grant(now, outcome)?;
+                acquire.on_grant(now, outcome.map(|(lease, _)| lease))?;
             }
             if let Some(keep_alive) = acquire.machines().0
                 && let Err(error) = self.renew(keep_alive, now, world)
@@ -291,7 +281,7 @@ impl LeaseHolder {
                     let policy = policy(self.seed);
                     let attempts = Attempts::new(now, call, now + timeout, policy, &mut self.ids);
                     let attempts = attempts.with_patience(Patience::Lasting);
-                    *granting = Some(GrantingLease { attempts, due: now, is_open: false });
+                    *granting = Some(RetriedCall::new(attempts, now));
                 }
                 Some(acquire::Step::Follow) => self.claim_link.follow(&self.lease_link, world),
                 Some(acquire::Step::Event(event)) => return Ok(Some(event)),
@@ -305,42 +295,6 @@ impl LeaseHolder {
                 }
             }
         }
-    }
-
-    /// Returns the outcome of the request for a lease, once there is one.
-    fn grant(
-        &mut self,
-        granting: &mut GrantingLease,
-        now: Time,
-        world: &mut World,
-    ) -> Option<Result<Lease, Error>> {
-        let mut sent = Ok(());
-        if !granting.is_open && now >= granting.due {
-            let (call, due) = granting.attempts.next_call(now, None);
-            sent = self.lease_link.send(call.clone(), world);
-            granting.due = due;
-            granting.is_open = true;
-        }
-        let step = match sent.and_then(|()| self.lease_link.receive(world)) {
-            Ok(Some(line)) => granting.attempts.on_line::<Lease>(now, &line, &mut self.ids),
-            Ok(None) if now < granting.due => return None,
-            Ok(None) => granting.attempts.on_error(now, lost(Applied::Unknown), &mut self.ids),
-            Err(error) => granting.attempts.on_error(now, error, &mut self.ids),
-        };
-        match step {
-            Step::Done(reply) => return Some(Ok(reply.result.expect("a success has a result"))),
-            Step::Continue => granting.due = now,
-            Step::Retry(pause) => {
-                self.lease_link.close(world);
-                granting.due = now + pause;
-            }
-            Step::Failed(error) => {
-                self.lease_link.close(world);
-                return Some(Err(error));
-            }
-        }
-        granting.is_open = false;
-        None
     }
 
     /// Returns `None` if the holder has lost its lease, or no longer wants it.
@@ -375,7 +329,7 @@ impl LeaseHolder {
         self.stop(world);
         if world.dice.chance(0.7) {
             let revoke = Request::LeaseRevoke(NamedLease::new(lease));
-            let _ = HolderConnection::default().send(Call::new(revoke), world);
+            let _ = ClientConnection::default().send(Call::new(revoke), world);
         }
     }
 }

@@ -257,6 +257,9 @@ impl World {
         if self.follow(index, id, &answer) || self.answer_holder(id, &answer) {
             return Ok(());
         }
+        if self.answer_worker(id, &answer) {
+            return Ok(());
+        }
         let life = self.machines[index].life;
         let server = Some(CallTarget { machine: index, life, id });
         let is_it = |open: &OpenRaftCall| open.server == server;

@@ -69,6 +69,8 @@ pub struct Statistics {
     pub locks_held: u64,
     /// Leases that the client library reported as lost.
     pub leases_lost: u64,
+    /// Items that the client library handed to a queue's workers.
+    pub items_taken: u64,
     /// Put events that the range watches of simulated gateways received.
     pub range_puts: u64,
     /// Answers to `progress` while a watch was catching up.
@@ -110,6 +112,7 @@ impl AddAssign for Statistics {
         self.siblings += other.siblings;
         self.locks_held += other.locks_held;
         self.leases_lost += other.leases_lost;
+        self.items_taken += other.items_taken;
         self.range_puts += other.range_puts;
         self.watches_behind += other.watches_behind;
         self.watches_compacted += other.watches_compacted;
@@ -136,6 +139,9 @@ impl fmt::Display for Statistics {
         write!(f, "{} full disks, {} ended in order", self.full_disks, self.retirements)?;
         if self.locks_held + self.leases_lost > 0 {
             write!(f, ", {} locks held, {} leases lost", self.locks_held, self.leases_lost)?;
+        }
+        if self.items_taken > 0 {
+            write!(f, ", {} items taken", self.items_taken)?;
         }
         if self.range_puts > 0 {
             write!(f, ", {} puts to range watches, ", self.range_puts)?;

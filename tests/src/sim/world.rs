@@ -25,6 +25,7 @@ use super::lease_holders::LeaseHolders;
 use super::machine::{Clock, Machine};
 use super::network::{Arrival, Network};
 use super::profile::Profile;
+use super::queue_workers::QueueWorkers;
 use super::raft_clients::RaftClients;
 use super::recorder::{Recorder, Recording};
 use super::repair_cost::PairTraffic;
@@ -64,6 +65,7 @@ pub(super) struct World {
     pub(super) gateways: Gateways,
     pub(super) reports: DaemonReports,
     pub(super) holders: LeaseHolders,
+    pub(super) workers: QueueWorkers,
     pub(super) sessions: CausalClients,
     pub(super) trust: Credentials,
     /// Faults happen and clients ask.
@@ -115,9 +117,16 @@ pub(super) enum ScheduledEvent {
     Follow(usize),
     /// A client that holds leases and locks wakes.
     Hold(usize),
+    /// A queue's worker wakes.
+    UseQueue(usize),
     /// Somebody sets the rules of prefixes that have none.
     Rules,
     Mischief(SimulatedFault),
+}
+
+/// Whether a run in raft mode has a queue. Neither the plain model nor the specification knows one.
+fn has_workers(seed: u64) -> bool {
+    seed % MODELLED_EVERY == 2
 }
 
 impl World {
@@ -165,6 +174,7 @@ impl World {
             gateways: Gateways::new(seed),
             reports: DaemonReports::new(seed),
             holders: LeaseHolders::default(),
+            workers: QueueWorkers::default(),
             sessions: CausalClients::default(),
             trust: Credentials::default(),
             is_chaos: true,
@@ -184,6 +194,9 @@ impl World {
         };
         world.statistics.lossless = u64::from(world.profile.is_lossless());
         world.set_up();
+        if lab == Lab::Raft && !is_storm && recording != Recording::Trace && has_workers(seed) {
+            world.plan_workers();
+        }
         world
     }
 
@@ -303,6 +316,7 @@ impl World {
             ScheduledEvent::Turn(caller) => self.take_turn(caller),
             ScheduledEvent::Follow(follower) => self.look_after_watch(follower),
             ScheduledEvent::Hold(holder) => self.wake_holder(holder)?,
+            ScheduledEvent::UseQueue(worker) => self.wake_worker(worker)?,
             ScheduledEvent::Rules => self.set_rules(),
             ScheduledEvent::Mischief(fault) => self.make_mischief(fault),
         }

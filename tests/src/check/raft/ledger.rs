@@ -34,6 +34,7 @@ use distdb_store::kv::store::Item;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::fences::LockHolders;
+use super::queues::QueueItems;
 use crate::model::Model;
 
 /// All that was ever committed, and what came of it.
@@ -41,6 +42,8 @@ use crate::model::Model;
 pub(super) struct CommittedLedger {
     /// In which the cluster was founded.
     mode: Mode,
+    /// The cluster version after the last entry.
+    version: u32,
     entries: Vec<Committed>,
     state: State,
     /// The state as the reference model computes it, in runs where that is worth its time.
@@ -58,6 +61,7 @@ pub(super) struct CommittedLedger {
     /// Where history has begun: what was there before is forgotten.
     floors: BTreeSet<u64>,
     pub(super) holders: LockHolders,
+    pub(super) items: QueueItems,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -75,6 +79,7 @@ impl CommittedLedger {
     pub(super) fn new(mode: Mode) -> Self {
         Self {
             mode,
+            version: 0,
             entries: Vec::new(),
             state: State::new(mode),
             model: None,
@@ -85,6 +90,7 @@ impl CommittedLedger {
             changes: Vec::new(),
             floors: BTreeSet::new(),
             holders: LockHolders::default(),
+            items: QueueItems::default(),
         }
     }
 }
@@ -202,9 +208,9 @@ impl CommittedLedger {
     fn enter(&mut self, index: u64, entry: &Entry, known_in: u64) -> Result<(), String> {
         if let Some((stamp, bytes)) = entry.payload.command() {
             let proposals = batch::proposals(bytes);
-            let is_plain = |put: &&[u8]| batch::admits(put, 7);
-            if proposals.len() > 1 && !proposals.iter().all(is_plain) {
-                return Err(format!("the batch at {index} has more than plain puts"));
+            let is_put = |put: &&[u8]| batch::admits(put, self.version);
+            if proposals.len() > 1 && !proposals.iter().all(is_put) {
+                return Err(format!("the batch at {index} has more than puts"));
             }
             // Each put of a batch must do what it would in an entry of its own.
             for proposal in proposals {
@@ -214,6 +220,7 @@ impl CommittedLedger {
         if let Payload::Configuration(members) = &entry.payload {
             let urls = self.state.client_urls.clone().into_iter();
             self.state.client_urls = urls.filter(|(id, _)| members.get(*id).is_some()).collect();
+            self.version = members.version();
             self.state.enter_version(members.version(), members.admins());
             if let Some(model) = &mut self.model {
                 model.version = members.version();
@@ -230,6 +237,7 @@ impl CommittedLedger {
         let applied = self.state.apply(index, stamp, bytes);
         let proposal = Proposal::read(bytes).ok_or("it is no proposal")?;
         self.holders.enter(&proposal, &applied, &self.state)?;
+        self.items.enter(&proposal, &applied, &self.state)?;
         if let Some(model) = &mut self.model {
             model.follow(index, stamp, bytes, &applied)?;
         }

@@ -1,19 +1,21 @@
-//! A lease holder's connection to a node. It drives a [`Machine`], a state machine of the client
-//! library, inside the simulator.
+//! The connection of a lease's holder or a queue's worker to a node. It drives the state machines
+//! and the retries of the client library inside the simulator.
 
 use common::step::{Answer, Input, RequestId};
+use distdb_protocol::client::retry::{Attempts, RequestIds, Step};
 use distdb_protocol::client::{Error, Machine, Output};
 use distdb_protocol::ops::Id;
 use distdb_protocol::ops::failure::Applied;
 use distdb_protocol::ops::request::Call;
 use distdb_protocol::time::Time;
+use serde::de::DeserializeOwned;
 
 use crate::sim::raft_clients::{line_of, lost};
 use crate::sim::world::World;
 
-/// A holder's connection, which has at most one open request.
+/// A client's connection, which has at most one open request.
 #[derive(Debug, Default)]
-pub(super) struct HolderConnection {
+pub(super) struct ClientConnection {
     /// The machine, and the life of its process.
     node: Option<(usize, u64)>,
     /// The request that the node has not answered, and its id in the line.
@@ -22,7 +24,7 @@ pub(super) struct HolderConnection {
     answer: Option<(Time, Vec<u8>)>,
 }
 
-impl HolderConnection {
+impl ClientConnection {
     /// Leaves its node for that of `other`.
     pub(super) fn follow(&mut self, other: &Self, world: &mut World) {
         self.close(world);
@@ -113,5 +115,62 @@ impl HolderConnection {
                 machine.on_error(now, error)?;
             }
         }
+    }
+}
+
+/// A request with its retries. Times are by the client's clock.
+#[derive(Debug)]
+pub(super) struct RetriedCall {
+    attempts: Attempts,
+    /// When the next attempt is due, or the open one has timed out.
+    due: Time,
+    is_open: bool,
+}
+
+impl RetriedCall {
+    pub(super) fn new(attempts: Attempts, now: Time) -> Self {
+        Self { attempts, due: now, is_open: false }
+    }
+
+    pub(super) fn due(&self) -> Time {
+        self.due
+    }
+
+    /// Returns the request's result and the line of its answer, once it has ended.
+    pub(super) fn turn<R: DeserializeOwned>(
+        &mut self,
+        link: &mut ClientConnection,
+        ids: &mut RequestIds,
+        now: Time,
+        world: &mut World,
+    ) -> Option<Result<(R, Vec<u8>), Error>> {
+        let mut sent = Ok(());
+        if !self.is_open && now >= self.due {
+            let (call, due) = self.attempts.next_call(now, None);
+            sent = link.send(call.clone(), world);
+            self.due = due;
+            self.is_open = true;
+        }
+        let received = sent.and_then(|()| link.receive(world));
+        let step = match &received {
+            Ok(Some(line)) => self.attempts.on_line::<R>(now, line, ids),
+            Ok(None) if now < self.due => return None,
+            Ok(None) => self.attempts.on_error(now, lost(Applied::Unknown), ids),
+            Err(error) => self.attempts.on_error(now, error.clone(), ids),
+        };
+        match step {
+            Step::Done(reply) => return reply.result.zip(received.ok()?).map(Ok),
+            Step::Continue => self.due = now,
+            Step::Retry(pause) => {
+                link.close(world);
+                self.due = now + pause;
+            }
+            Step::Failed(error) => {
+                link.close(world);
+                return Some(Err(error));
+            }
+        }
+        self.is_open = false;
+        None
     }
 }
