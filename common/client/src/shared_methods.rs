@@ -75,6 +75,11 @@ macro_rules! methods {
         }
 
         /// Removes all keys, and returns how many were removed.
+        ///
+        /// # Errors
+        ///
+        /// Fails, and removes nothing, if the cluster uses several replication modes, as when one
+        /// prefix is in causal mode. `distdbctl delete --all` works in that case, too.
         pub $($async)? fn delete_all(&self) -> Result<u64, Error> {
             let request = Request::delete(Selection::Prefix(String::new()));
             Ok(self.request_result::<reply::Delete>(request)$($await)*?.deleted)

@@ -258,7 +258,8 @@ impl Client {
         self.start_write(py, fence, |client| async move { client.delete_range(&start, &end).await })
     }
 
-    /// Removes all keys, and returns their number.
+    /// Removes all keys, and returns their number. Fails, and removes nothing, if the cluster uses
+    /// several replication modes, as when one prefix is in causal mode.
     #[pyo3(signature = (*, fence=Fence::Enclosing))]
     fn delete_all(&self, py: Python<'_>, fence: Fence) -> PyResult<Task> {
         self.start_write(py, fence, |client| async move { client.delete_all().await })
