@@ -269,7 +269,7 @@ item_comes_back() {
     wait "$helper"
 }
 
-@test "queue: an item that can't be moved for lack of space blocks no other" {
+@test "queue: an item moves to the failed queue although there is no space for a copy" {
     start_node small --bootstrap --quota 1M
     export DISTDB_NODE=small
     head -c 600000 /dev/zero | ctl queue push jobs
@@ -277,7 +277,8 @@ item_comes_back() {
     ctl queue push jobs good
     expect 0 ctl queue take jobs -n --tries 1 -- cat
     [ "$output" = good ]
-    expect 75 ctl queue take jobs -n --tries 1 -- cat
+    [ -z "$(ctl queue list jobs)" ]
+    [ "$(ctl get queue/jobs.failed/items/000000000001 | tr -d '\n' | wc -c)" = 600000 ]
 }
 
 @test "queue: a loop tells of failures, outlasts nohup's hangup, and ends a stopped command" {
