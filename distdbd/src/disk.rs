@@ -4,6 +4,7 @@
 //! the next time. The process exits, and its next start reads what is really there.
 
 pub(crate) mod agent_dir;
+pub(crate) mod backup_identity;
 mod file_release;
 pub(crate) mod integrity;
 pub(crate) mod keyring;

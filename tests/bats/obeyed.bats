@@ -101,6 +101,60 @@ agent_is_refused() {
     is_refused new --restore backup1 --at 2
 }
 
+@test "a backup that was replaced under its name is refused, unless it is of the node's cluster" {
+    start_single
+    for value in 1 2; do
+        ctl put k $value
+        ctl backup backup$value
+    done
+    cp backup1 latest
+    start_node new --restore latest
+    wait_for new synced
+    ctl --node new backup own
+    echo unreadable >text
+    for file in own text backup1; do
+        cp $file latest
+        restart new --restore latest
+    done
+    kill_node new
+    cp backup2 latest
+    is_refused new --restore latest
+    [[ $stderr == *'--restore was replaced'* ]]
+
+    # Release 0.8.0 has recorded only the path.
+    jq -c 'del(.backup)' data-new/settings.json >record
+    cp record data-new/settings.json
+    start_node new --restore latest
+    eventually holds new k 1
+    kill_node new
+    cp backup1 latest
+    is_refused new --restore latest
+}
+
+@test "a continuous backup may grow after its restore, but not be replaced by another cluster's" {
+    # follow_anew NODE: replaces ./directory by a continuous backup of that node.
+    follow_anew() {
+        rm -rf directory
+        background "$bin/distdbctl" --node "$1" backup --follow directory
+        eventually ctl backup verify directory
+        kill "$helper"
+        wait "$helper" || true
+    }
+    start_single
+    start_node other --bootstrap
+    follow_anew node1
+    start_node new --restore directory
+    ctl --node node1 put k later
+    for node in node1 new; do
+        follow_anew $node
+        restart new --restore directory
+    done
+    kill_node new
+    follow_anew other
+    is_refused new --restore directory
+    [[ $stderr == *'--restore was replaced'* ]]
+}
+
 @test "a time that the backup does not cover is refused, with the revision that it has" {
     start_single
     revision=$(ctl put k v -v)

@@ -1,7 +1,8 @@
 //! Records the settings that only an empty node obeys: its token, `--restore` and `--at`.
 //!
 //! They may stay in the settings of a node with data. But a changed one asks for another cluster or
-//! other data, so the node refuses to start. A directory without a record adopts its settings.
+//! other data, so the node refuses to start. A directory without a record adopts its settings, and
+//! a record without a backup's identity adopts the backup that `--restore` names.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,6 +13,7 @@ use distdb_protocol::invitation::token::Token;
 use serde::{Deserialize, Serialize};
 
 use crate::args::DaemonArgs;
+use crate::disk::backup_identity::BackupIdentity;
 use crate::disk::temp_file::TempFile;
 
 const FILE: &str = "settings.json";
@@ -24,6 +26,9 @@ pub(crate) struct SettingsRecord {
     is_agent_token: bool,
     /// The absolute path of `--restore`, as text.
     restore: Option<String>,
+    /// The backup at the path of `--restore`; in a record, the first one that was readable there.
+    #[serde(default)]
+    backup: Option<BackupIdentity>,
     /// `--at` as it was typed, because `10 min ago` means another time at each start.
     at: Option<String>,
     /// The directory's cluster; `None` while it has joined none.
@@ -39,6 +44,7 @@ impl SettingsRecord {
             token: token.map(|token| (token.cluster, token.invitation)),
             is_agent_token: token.is_some_and(|token| token.is_for_agents == Some(true)),
             restore: restore.map(|path| PathBuf::from_iter(&path).to_string_lossy().into_owned()),
+            backup: args.restore.as_deref().and_then(BackupIdentity::of),
             at: args.at.clone(),
             cluster,
         }
@@ -56,6 +62,15 @@ impl SettingsRecord {
              remove --restore and --at"
         );
         let own = self.cluster.or(recorded.cluster).or(recorded.token.map(|(cluster, _)| cluster));
+        // The flag may stay while this cluster's own nightly backups replace the file.
+        let is_replaced =
+            |(now, then): (BackupIdentity, _)| now != then && Some(now.cluster) != own;
+        ensure!(
+            !self.backup.zip(recorded.backup).is_some_and(is_replaced),
+            "the backup of --restore was replaced, but {shown} already holds other data. To \
+             restore it, stop all members and move their data aside; see distdbctl help restore. \
+             To keep the data, remove --restore and --at"
+        );
         let is_foreign = self.token.zip(own).is_some_and(|((theirs, _), own)| theirs != own);
         ensure!(
             !is_foreign || self.token == recorded.token,
@@ -81,6 +96,7 @@ impl SettingsRecord {
             token: self.token.or(kept.token),
             is_agent_token: false,
             restore: self.restore.or(kept.restore),
+            backup: kept.backup.or(self.backup),
             at: self.at.or(kept.at),
             cluster: self.cluster,
         };

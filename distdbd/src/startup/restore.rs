@@ -1,6 +1,5 @@
 //! `--restore`: bootstraps a cluster from a backup.
 
-use std::fs;
 use std::io::{self, BufReader};
 use std::path::Path;
 
@@ -13,7 +12,6 @@ use common::storage::{Owner, Save};
 use distdb_protocol::ops::keys::Moment;
 use distdb_protocol::term::{EntryId, Index, Term};
 use distdb_protocol::time::show_unix_ms;
-use distdb_store::backup::directory::Chain;
 use distdb_store::backup::{
     Contents, Doubt, REVISION_GAP, Restored, restore, restore_moment, successor,
 };
@@ -24,7 +22,7 @@ use crate::args::{self, DaemonArgs, FsyncMode, input_file};
 use crate::disk::integrity::old_format;
 use crate::disk::keyring::Keyring;
 use crate::disk::settings_record::SettingsRecord;
-use crate::disk::{self, snapshot_file};
+use crate::disk::{self, backup_identity, snapshot_file};
 use crate::join::seeds::JoinSeeds;
 use crate::process::DaemonError;
 use crate::startup::{self, OpenedDataDir, seed_check};
@@ -199,12 +197,8 @@ fn read_backup(path: &Path, until: Option<Moment>) -> anyhow::Result<(Restored, 
         let warnings = Vec::from_iter(restored.clock_doubt(until));
         return Ok((restored, warnings));
     }
-    let names = Chain::list(|subdirectory| {
-        let entries = fs::read_dir(path.join(subdirectory))?;
-        Ok(entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok()).collect())
-    })?;
     let open = |file: &str| input_file::open(&path.join(file)).map(BufReader::new);
-    Ok(restore_moment(&Chain::traces_among(&names), until, open)?)
+    Ok(restore_moment(&backup_identity::chains_in(path)?, until, open)?)
 }
 
 /// Writes the backup as the files of a new cluster's first member. The node's identity record is
