@@ -32,6 +32,21 @@ read_limits() {
     refute grep "can't read" node1.log
 }
 
+@test "the unit hands over the memory size that only an LXC container's /proc/meminfo shows" {
+    input=$(sed -n 's/^StandardInput=file://p' "$root/distdbd/systemd/distdbd@.service")
+    printf 'MemTotal: %15d kB\nMemFree: %16d kB\n' $((100 << 10)) 1 >meminfo
+    # These are the steps of lxcfs, and then those of systemd.
+    sandboxed "mount --bind meminfo /proc/meminfo; exec <$input
+        mount -t proc -o subset=pid,hidepid=invisible proc /proc; [ ! -e /proc/meminfo ]"
+    read_limits
+    [ "$memory $history" = "$((100 << 20)) $((100 << 17))" ]
+
+    # The container's limit can change while the daemon runs.
+    start_single
+    echo 'MemTotal: 1024 kB' >meminfo
+    eventually explain_has ' of 1 MiB'
+}
+
 @test "the history follows the lowest limit of the control groups, of either version" {
     in_groups '0::/slice/unit'
     limit slice/unit/memory.max max

@@ -1,5 +1,9 @@
 //! How much memory the daemon may use, and how much it uses.
 
+use std::fs::File;
+use std::io;
+use std::os::fd::AsFd;
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
@@ -12,13 +16,25 @@ use crate::process::system_facts;
 /// smaller. Returns `None` if neither can be read.
 pub(crate) fn limit_bytes() -> Option<u64> {
     let machine = system_facts::or_log("the size of the memory", sysinfo());
-    // LXC shows a container's memory limit only in `/proc/meminfo`. The file may be missing,
-    // because the systemd unit hides it with `ProcSubset=pid`.
-    let container = system_facts::read_if_present(Path::new("/proc/meminfo"));
+    // LXC shows a container's memory limit only in `/proc/meminfo`. The systemd unit hides that
+    // file with `ProcSubset=pid`, and passes it as stdin instead.
+    let container = system_facts::read_if_present(Path::new("/proc/meminfo")).or_else(peek_stdin);
     let container = container.and_then(|text| field_bytes(&text, "MemTotal:"));
     let groups = system_facts::read("/proc/self/cgroup").unwrap_or_default();
     let of_groups = groups.lines().filter_map(group_limit_bytes);
     of_groups.chain(container).chain(machine.map(|info| info.ram_total())).min()
+}
+
+/// Enough for `MemTotal`, which is the first line of `/proc/meminfo`.
+const PEEKED_BYTES_MAX: usize = 128;
+
+/// Returns the start of the file that stdin is, as it is now. Reading at an offset consumes nothing,
+/// and fails at once on a pipe or a terminal.
+fn peek_stdin() -> Option<String> {
+    let stdin = File::from(io::stdin().as_fd().try_clone_to_owned().ok()?);
+    let mut start = [0; PEEKED_BYTES_MAX];
+    let length = stdin.read_at(&mut start, 0).ok()?;
+    Some(String::from_utf8_lossy(&start[..length]).into_owned())
 }
 
 /// Returns the lowest memory limit of a cgroup and its ancestors. `line` is a line of
