@@ -3,6 +3,7 @@
 
 load common
 load forming
+load machine
 
 @test "a file that gets a secret or a token is not left readable by all" {
     start_single
@@ -37,6 +38,24 @@ load forming
     kill_node node2
     start_node node2 --join-file token
     grep 'WARN.*all users can read' node2.log
+}
+
+@test "a new node accepts a secret that all can read if its own folder is a mount point" {
+    can_mount
+    mkdir -p mounted/below memory
+    chmod a+r secret
+    cp -p secret mounted
+    cp -p secret mounted/below
+    chmod a+x "$BATS_RUN_TMPDIR" "${dir%/*}" "$dir" mounted mounted/below
+    sandboxed 'mount --bind mounted mounted; mount -t tmpfs tmpfs memory; cp -p secret memory
+        mount -t tmpfs tmpfs /run; cp -p secret /run'
+    for folder in mounted memory; do
+        start_node $folder --bootstrap --secret-file $folder/secret
+    done
+    for folder in mounted/below /run; do
+        refused --node new --listen 127.0.0.1:0 --data-dir new --bootstrap --secret-file $folder/secret
+        [[ $stderr == *'all users can read'* ]]
+    done
 }
 
 @test "a token in --join does not stay in the process list" {

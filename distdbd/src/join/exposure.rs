@@ -9,13 +9,14 @@ use anyhow::Context;
 /// The start of every token and secret.
 pub(super) const CREDENTIAL_PREFIX: &str = "distdb1_";
 
-/// The file systems that all users share. A unit's sandbox makes them read-only for the daemon.
-const SHARED_MOUNTS: [&str; 5] = ["/", "/run", "/tmp", "/var/tmp", "/dev/shm"];
+/// The folders that all users share, even where they are mount points. A unit's sandbox mounts
+/// them read-only for the daemon.
+const SHARED_MOUNTS: [&str; 6] = ["/", "/etc", "/run", "/tmp", "/var/tmp", "/dev/shm"];
 
 /// Whether all users can reach and read the file at `path`.
 ///
-/// A container's secrets are readable by all, but only the container sees them. They are mount
-/// points, or lie on a read-only tmpfs, and don't count.
+/// A container's secrets are readable by all, but only the container sees them, so they don't
+/// count. Such a file or its own folder is a mount point, or the file lies on a read-only tmpfs.
 pub(super) fn is_public(path: &Path) -> bool {
     let Ok(path) = path.canonicalize() else { return false };
     let permits = |path: &Path, bit| path.metadata().is_ok_and(|found| found.mode() & bit != 0);
@@ -37,7 +38,8 @@ fn is_mounted_secret(path: &Path, mounts: &str) -> bool {
         Some((point, fields.next()?.starts_with("ro") && source.starts_with("tmpfs ")))
     });
     above.max_by_key(|(point, _)| point.len()).is_some_and(|(point, is_read_only_tmpfs)| {
-        Path::new(point) == path || is_read_only_tmpfs && !SHARED_MOUNTS.contains(&point)
+        let is_for_secrets = is_read_only_tmpfs || path.parent() == Some(Path::new(point));
+        Path::new(point) == path || is_for_secrets && !SHARED_MOUNTS.contains(&point)
     })
 }
 
@@ -80,11 +82,12 @@ mod tests {
             2 1 0:5 / /run ro,nosuid - tmpfs tmpfs rw,mode=755\n\
             3 1 0:6 / /etc/my\\040secrets ro,relatime - tmpfs tmpfs rw\n\
             4 1 8:1 /srv/s /etc/bound rw,relatime - ext4 /dev/sda1 rw\n\
-            5 1 0:7 / /mnt rw,relatime - tmpfs tmpfs rw\n";
-        for path in ["/etc/my secrets/..1/key", "/etc/bound"] {
+            5 1 0:7 / /mnt rw,relatime - tmpfs tmpfs rw\n\
+            6 1 8:1 /etc /etc ro,relatime - ext4 /dev/sda1 rw\n";
+        for path in ["/etc/my secrets/..1/key", "/etc/bound", "/mnt/secret"] {
             assert!(is_mounted_secret(Path::new(path), mounts), "{path}");
         }
-        for path in ["/etc/secret", "/run/secret", "/mnt/secret", "/etc/bound2"] {
+        for path in ["/secret", "/etc/secret", "/run/secret", "/mnt/a/secret", "/etc/bound2"] {
             assert!(!is_mounted_secret(Path::new(path), mounts), "{path}");
         }
     }
