@@ -2,4 +2,5 @@
 
 pub(crate) mod atomic_file;
 pub(crate) mod inherited;
+pub(crate) mod privacy;
 pub(crate) mod state_file;

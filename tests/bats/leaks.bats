@@ -77,6 +77,27 @@ END
     [[ $output == *"put k 'two words'"* ]]
 }
 
+@test "a file that the shell creates for all keys becomes private, and one for a prefix does not" {
+    ctl put password tiger
+    ctl put app/port 80
+    umask 022
+    ctl backup >all.backup
+    ctl backup - >all.dash
+    ctl backup /dev/stdout >all.device
+    ctl backup export all.backup >all.saved
+    ctl export >all.json
+    ctl export --format env >all.env
+    ctl export --start a >all.range
+    [ "$(stat -c %a all.* | sort -u)" = 600 ]
+    ctl export app/ >part.json
+    ctl export app/ --format env >part.env
+    ctl backup export all.backup --prefix app/ >part.saved
+    [ "$(stat -c %a part.* | sort -u)" = 644 ]
+    install -m 0640 -g 70000 /dev/null shared 2>/dev/null || skip 'only root can give a file away'
+    ctl backup >shared
+    [ "$(stat -c %a shared)" = 640 ]
+}
+
 @test "render creates a private file, and keeps the mode of one that exists" {
     ctl put password tiger
     echo '{{password}}' >template

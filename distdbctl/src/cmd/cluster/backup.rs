@@ -29,6 +29,7 @@ use crate::connect::interrupt;
 use crate::error::exit::CliExitCode;
 use crate::error::{CliError, CliErrorCode};
 use crate::files::atomic_file::AtomicFile;
+use crate::files::privacy::make_private;
 use crate::flags::GlobalFlags;
 use crate::flags::arguments;
 use crate::output::CliOutputStreams;
@@ -72,10 +73,13 @@ fn back_up_once(
     path: Option<&Path>,
     output: &mut CliOutputStreams,
 ) -> Result<(), CliError> {
-    if path.is_none() && io::stdout().is_terminal() {
-        return Err(CliError::usage(
-            "a backup is binary data; give a file name, or redirect stdout",
-        ));
+    if path.is_none() {
+        if io::stdout().is_terminal() {
+            return Err(CliError::usage(
+                "a backup is binary data; give a file name, or redirect stdout",
+            ));
+        }
+        make_private(io::stdout())?;
     }
     let mut file = path.map(replacing::begin).transpose()?;
     // Catch Ctrl-C, so that the unfinished file is removed.

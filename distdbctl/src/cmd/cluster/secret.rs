@@ -1,9 +1,7 @@
 //! `secret`: generates a cluster secret, or manages the accepted ones.
 
-use std::fs::{File, Permissions};
+use std::fs::File;
 use std::io::{self, stdin};
-use std::os::fd::AsFd;
-use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use clap::{Args as ClapArgs, Subcommand};
@@ -20,6 +18,7 @@ use crate::cmd::changed_field::IfExistsFlag;
 use crate::cmd::prepared_request::PreparedRequest;
 use crate::error::exit::CliExitCode;
 use crate::error::{CliError, LocalErrorCode};
+use crate::files::privacy::make_private;
 use crate::output::CliOutputStreams;
 use crate::output::answer::{CommandOutput, TextOutput};
 
@@ -56,27 +55,8 @@ struct GeneratedSecret {
     id: InvitationId,
 }
 
-/// If stdout is a file that other users can read, gives it mode 0600. Call this before printing a
-/// secret or a token. A file that was given to another group, such as the daemon's, may stay
-/// readable by that group.
-pub(super) fn make_stdout_private() -> Result<(), CliError> {
-    let restrict = || {
-        let file = File::from(io::stdout().as_fd().try_clone_to_owned()?);
-        let metadata = file.metadata()?;
-        let others = if metadata.gid() == nix::unistd::getegid().as_raw() { 0o077 } else { 0o007 };
-        if metadata.is_file() && metadata.mode() & others != 0 {
-            file.set_permissions(Permissions::from_mode(0o600))?;
-        }
-        Ok(())
-    };
-    restrict().map_err(|error: io::Error| {
-        let message = format!("others can read the output, and its mode can't change: {error}");
-        CliError::new(LocalErrorCode::Output, message).with_hint("write to a new file")
-    })
-}
-
 pub(crate) fn generate(output: &mut CliOutputStreams) -> Result<CliExitCode, CliError> {
-    make_stdout_private()?;
+    make_private(io::stdout())?;
     let mut secret = secret::ClusterSecret([0; 32]);
     SystemRandom::new().fill(&mut secret.0).expect("the system has random numbers");
     let generated = GeneratedSecret { secret: secret.to_string(), id: verifier(secret).id() };

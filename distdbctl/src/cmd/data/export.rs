@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
+use std::io;
 
 use clap::{Args as ClapArgs, ValueEnum};
 use distdb_protocol::client::prefix::folder_of;
@@ -24,6 +25,7 @@ use crate::connect::client::CliNodeClient;
 use crate::connect::omissions;
 use crate::error::exit::CliExitCode;
 use crate::error::{CliError, CliErrorCode};
+use crate::files::privacy::make_private;
 use crate::flags::FreshnessFlags;
 use crate::formats::env_variables::EnvNamingFlags;
 use crate::formats::export_lines::{ExportLine, ExportTrailer, TTL_MS_MIN};
@@ -63,6 +65,7 @@ pub(crate) fn export(
     output: &mut CliOutputStreams,
 ) -> Result<CliExitCode, CliError> {
     let scope = export.bounds.select(export.prefix.as_deref(), ALL_KEYS_HINT)?;
+    protect_output(&scope)?;
     let read = export.freshness.read();
     if export.format == ExportFormat::Env {
         if scope.is_range {
@@ -99,6 +102,12 @@ pub(crate) fn export(
         output.note("not exported: modes, rules, locks, history; distdbctl backup includes them");
     }
     Ok(CliExitCode::DONE)
+}
+
+/// Makes a file on stdout private if the export is not limited to a prefix, and so may hold every
+/// secret. The export of a prefix keeps its mode, because another user's service often reads it.
+pub(crate) fn protect_output(scope: &KeyScope) -> Result<(), CliError> {
+    if scope.named.is_empty() { make_private(io::stdout()) } else { Ok(()) }
 }
 
 /// Fails if an export has no `lines`, so that a mistyped prefix leaves no file that is marked as

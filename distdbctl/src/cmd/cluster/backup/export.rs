@@ -12,7 +12,7 @@ use distdb_store::backup::{Contents, RestoreError, restore, restore_moment};
 
 use crate::cmd::cluster::backup::directory::names;
 use crate::cmd::cluster::backup::inspect::{open, unreadable};
-use crate::cmd::data::export::refuse_nothing;
+use crate::cmd::data::export::{protect_output, refuse_nothing};
 use crate::cmd::prefix_checks;
 use crate::cmd::ranges::KeyScope;
 use crate::error::CliError;
@@ -27,6 +27,7 @@ pub(super) fn export(
     scope: &KeyScope,
     output: &mut CliOutputStreams,
 ) -> Result<CliExitCode, CliError> {
+    protect_output(scope)?;
     let Contents { state, causal, broadcast, .. } = read(path, at, output)?;
     let prefix = scope.prefix.as_str();
     let mut rows = Vec::new();

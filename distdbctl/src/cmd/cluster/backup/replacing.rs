@@ -1,8 +1,7 @@
 //! Replaces an existing backup file without losing data that may still be needed.
 
-use std::fs::{self, File, Permissions};
+use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read};
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use distdb_protocol::identity::ClusterId;
@@ -11,6 +10,7 @@ use distdb_store::backup::format::{MAGIC, Reader};
 use crate::error::CliError;
 use crate::files::atomic_file::destination::WriteDestinationKind;
 use crate::files::atomic_file::{AtomicFile, unwritable};
+use crate::files::privacy::make_private;
 use crate::output::CliOutputStreams;
 
 /// An old backup that must not be overwritten is kept under a new name, such as `FILE.unreadable`.
@@ -26,8 +26,8 @@ const CONTENTS_BYTES_MIN: u64 = 100;
 pub(super) fn begin(path: &Path) -> Result<AtomicFile, CliError> {
     if path.is_file() {
         let mut begin = Vec::new();
-        let read =
-            File::open(path).and_then(|file| file.take(MAGIC.len() as u64).read_to_end(&mut begin));
+        let existing = File::open(path).map_err(|error| unwritable(path, &error))?;
+        let read = (&existing).take(MAGIC.len() as u64).read_to_end(&mut begin);
         read.map_err(|error| unwritable(path, &error))?;
         if !MAGIC.starts_with(&begin) {
             return Err(unwritable(path, &"it exists, and is not a backup"));
@@ -40,9 +40,7 @@ pub(super) fn begin(path: &Path) -> Result<AtomicFile, CliError> {
                     &"this file descriptor refers to a non-empty file; give its name instead",
                 ));
             }
-            // Make the backup private if possible. This fails if the file belongs to another user,
-            // who passed us its open descriptor.
-            let _ = fs::set_permissions(path, Permissions::from_mode(0o600));
+            make_private(existing)?;
         }
     }
     AtomicFile::begin(path)

@@ -1,5 +1,6 @@
 //! `member invite`, `invitations`, `withdraw` and `rotate-key`.
 
+use std::io;
 use std::time::{Duration, UNIX_EPOCH};
 
 use distdb_protocol::identity::{InvitationId, NodeName};
@@ -13,12 +14,12 @@ use distdb_protocol::ops::failure::{ErrorCode, Failure};
 use distdb_protocol::ops::status::Status;
 
 use crate::cmd::changed_field::AnswerWithChanged;
-use crate::cmd::cluster::secret;
 use crate::cmd::prepared_request::PreparedRequest;
 use crate::connect::client::CliNodeClient;
 use crate::connect::interrupt;
 use crate::error::exit::CliExitCode;
 use crate::error::{CliError, LocalErrorCode};
+use crate::files::privacy::make_private;
 use crate::output::CliOutputStreams;
 use crate::output::answer::{CommandOutput, TextOutput, or_dash};
 
@@ -27,7 +28,7 @@ use crate::output::answer::{CommandOutput, TextOutput, or_dash};
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(crate) fn invite(request: Request) -> Result<PreparedRequest, CliError> {
-    secret::make_stdout_private()?;
+    make_private(io::stdout())?;
     Ok(PreparedRequest::new(request, |reply: Invited| {
         CommandOutput::new(TextOutput::plain(&reply.token), reply)
     }))
