@@ -268,7 +268,7 @@ outwait() {
     expect 0 ctl batch <<<"get k --at now"
     [[ $stderr == *'a clock was wrong'* ]]
     ctl backup later
-    expect 0 ctl backup export later --at now
+    expect 66 ctl backup export later --at now
     [[ $stderr == *'a clock was wrong'* ]]
     eventually grep -q 'clocks of this machine and of the leader differ' follow.log
 }

@@ -166,6 +166,10 @@ agent_is_refused() {
     for backup in file directory; do
         is_refused new --restore $backup --at "$(date +@%s.%N)"
         [[ $stderr == *"use --at $revision"* && ! -e data-new/node ]]
+        expect 66 ctl backup export $backup --at "$(date +@%s.%N)"
+        [[ $stderr == *"use --at $revision"* && -z $output ]]
+        expect 0 ctl backup export $backup --at "$revision"
+        [[ $output == *'"value":"v"'* ]]
     done
     start_node new --restore directory --at "$revision"
     eventually holds new k v

@@ -8,7 +8,8 @@ use distdb_protocol::client::prefix::NeighbourSearch;
 use distdb_protocol::modes::{Mode, Resolver};
 use distdb_protocol::ops::keys::Moment;
 use distdb_store::backup::directory::Chain;
-use distdb_store::backup::{Contents, RestoreError, restore, restore_moment};
+use distdb_store::backup::format::BackupError;
+use distdb_store::backup::{Contents, Doubt, RestoreError, Restored, restore, restore_moment};
 
 use crate::cmd::cluster::backup::directory::names;
 use crate::cmd::cluster::backup::inspect::{open, unreadable};
@@ -71,24 +72,31 @@ pub(super) fn export(
     Ok(CliExitCode::DONE)
 }
 
+/// Restores the backup in memory, and prints its warnings. Like `distdbd --restore`, it fails if
+/// the backup does not cover the time `at`.
 fn read(path: &Path, at: Option<Moment>, output: &CliOutputStreams) -> Result<Contents, CliError> {
+    let (Restored { contents, uncovered, .. }, doubts) = restore_path(path, at)?;
+    for doubt in doubts.iter().filter(|doubt| Some(*doubt) != uncovered.as_ref()) {
+        output.note(&format!("warning: {doubt}"));
+    }
+    let Some(doubt) = uncovered else { return Ok(contents) };
+    let revision = contents.state.revision;
+    Err(unreadable(path, &BackupError::Missing(doubt.to_string()))
+        .with_hint(format!("to export the last state before that time, use --at {revision}")))
+}
+
+fn restore_path(path: &Path, at: Option<Moment>) -> Result<(Restored, Vec<Doubt>), CliError> {
     if !path.is_dir() {
         let restored =
             open(path).map_err(Into::into).and_then(|file| restore(file, io::empty(), at));
         let restored = restored.map_err(|error| unreadable(path, &error))?;
-        if let Some(doubt) = restored.clock_doubt(at) {
-            output.note(&format!("warning: {doubt}"));
-        }
-        return Ok(restored.contents);
+        let doubts = Vec::from_iter(restored.clock_doubt(at));
+        return Ok((restored, doubts));
     }
     let names = names(path).map_err(|error| unreadable(path, &error.into()))?;
     let restored = restore_moment(&Chain::traces_among(&names), at, |file| open(&path.join(file)));
-    let (restored, doubts) = restored.map_err(|error| match error {
+    restored.map_err(|error| match error {
         RestoreError::Damage(damage) => unreadable(&path.join(&damage.file), &damage.error),
         RestoreError::Other(error) => unreadable(path, &error),
-    })?;
-    for doubt in &doubts {
-        output.note(&format!("warning: {doubt}"));
-    }
-    Ok(restored.contents)
+    })
 }
