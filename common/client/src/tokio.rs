@@ -39,9 +39,10 @@ pub use queue::{Queue, QueueItem};
 pub use register::Registration;
 pub use streams::{Observer, Watcher};
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
+use ::tokio::sync::OnceCell;
 use distdb_protocol::client::observe::Observe;
 use distdb_protocol::client::retry::Awaits;
 use distdb_protocol::client::watch::{self, Watches};
@@ -81,7 +82,7 @@ pub struct Client {
     blocks: Vec<Arc<BlockFence>>,
     queue_places: queue::QueuePlaces,
     /// The cluster that [`Client::remember_cluster`] has found.
-    cluster: Arc<OnceLock<ClusterId>>,
+    cluster: Arc<OnceCell<ClusterId>>,
 }
 
 impl Client {

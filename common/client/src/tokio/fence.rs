@@ -78,11 +78,7 @@ impl Client {
     #[doc(hidden)]
     pub async fn remember_cluster(&self) {
         let mut driver = self.fence_driver(Deadline::after(CLUSTER_WAIT_MAX));
-        if self.cluster.get().is_none()
-            && let Ok(cluster) = fence::cluster_id(&mut driver).await
-        {
-            self.cluster.get_or_init(|| cluster);
-        }
+        let _ = self.cluster.get_or_try_init(|| fence::cluster_id(&mut driver)).await;
     }
 
     /// Returns a clone of this client whose writes are also fenced by `fences`.
