@@ -317,7 +317,7 @@ impl Guard {
     }
 
     /// Gives the guard up in the background, because nobody wants it any more. A lease is left to
-    /// expire, and an item uses a try.
+    /// expire.
     pub(crate) fn discard(&self) {
         let _ = self.request_end(Outcome::Collected);
     }

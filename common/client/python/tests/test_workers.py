@@ -85,6 +85,13 @@ def test_a_short_outage_moves_no_item_to_the_failed_queue(db):
     assert failures <= 2 * 3
 
 
+def test_a_collected_item_is_delayed_like_a_failed_one(db, node):
+    jobs = pushed(db, "work")
+    with pytest.warns(ResourceWarning):
+        jobs.take(ttl=LONG, retry_after=DAY)
+    eventually(lambda: node.ctl("queue", "list", "jobs").split()[1:3] == ["delayed", "1"])
+
+
 @pytest.mark.parametrize("error", [KeyError, SystemExit])
 def test_without_a_delay_a_returned_item_stays_first(db, error):
     jobs = pushed(db, "first", "second")

@@ -293,8 +293,11 @@ class Leased(Guard):
 
     def _on_collected(self) -> None:
         message = f"{self!r} is released because nothing refers to it; use it in a `with` block"
-        self._native.discard()
+        self._discard()
         warnings.warn(message, ResourceWarning, stacklevel=3, source=self)
+
+    def _discard(self) -> None:
+        self._native.discard()
 
     @property
     def lease(self) -> str:
@@ -360,6 +363,11 @@ class Item(Leased):
     def text(self) -> str:
         """The value as text. Raises UnicodeDecodeError if it is not UTF-8."""
         return self.value.decode()
+
+    def _discard(self) -> None:
+        # Usually an exception has skipped `complete()`, so the item needs the delay of a failure.
+        # The failure is stored even though nobody waits for its task.
+        self._native.fail()
 
     @contextlib.contextmanager
     def _leaving(self, error: BaseException | None) -> Iterator[_native.Task[None]]:
