@@ -135,3 +135,25 @@ def test_greenlets_wait_together_and_can_be_killed(node, start, patch):
         """)
     assert start([*command, patch + source]).finish() == (0, "2000\ndeadlock True\n", "")
     assert node.claims("job") == 0
+
+
+def test_workers_in_greenlets_survive_a_timeout_and_stop_at_a_signal(db, start):
+    *command, source = python(f"""
+        import gevent
+
+        def handle(item):
+            with gevent.Timeout(0.01):
+                gevent.sleep({LONG})
+
+        jobs = db.queue("jobs")
+        signal.signal(signal.SIGTERM, lambda *_: jobs.stop())
+        workers = [gevent.spawn(jobs.work, handle, ttl={LONG}, tries=1) for _ in range(2)]
+        gevent.joinall(workers, raise_error=True)
+        """)
+    for value in "abc":
+        db.queue("jobs").push(value)
+    program = start([*command, PATCH + source])
+    eventually(lambda: len(db.list("queue/jobs.failed/items/")) == 3)
+    program.process.send_signal(signal.SIGTERM)
+    code, _, errors = program.finish()
+    assert (code, errors.count("TimeoutError: the handler has timed out")) == (0, 3)

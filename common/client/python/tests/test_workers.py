@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import signal
+import sys
 import time
 
 import pytest
@@ -247,6 +248,21 @@ def test_workers_in_asyncio_share_a_queue_and_one_stop(db, adb):
 
     asyncio.run(main())
     assert items(db) == ["bad"]
+
+
+@pytest.mark.skipif(sys.version_info < (3, 11), reason="a task has no method cancelling")
+def test_only_its_own_cancellation_ends_a_worker(db, adb):
+    pushed(db, "awaits a cancelled task", "cancels the worker")
+
+    async def handle(item):
+        inner = asyncio.create_task(asyncio.Event().wait())
+        (inner if item.text.startswith("awaits") else asyncio.current_task()).cancel()
+        await inner
+
+    with pytest.raises(asyncio.CancelledError):
+        asyncio.run(adb.queue("jobs").work(handle, ttl=LONG, tries=1))
+    assert items(db, "jobs.failed") == ["awaits a cancelled task"]
+    assert items(db) == ["cancels the worker"]
 
 
 def test_a_handler_that_would_not_run_completes_no_item(db):

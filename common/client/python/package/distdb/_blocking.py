@@ -179,7 +179,7 @@ class Queue(_base.Queue):
             item = Item(taken)
             with item._handled_by(worker), item:
                 try:
-                    _refuse_coroutine(handler(item))
+                    _call(handler, item)
                 except Exception:
                     _wait(worker.hold_failed_item())
                     raise
@@ -188,8 +188,15 @@ class Queue(_base.Queue):
 _NEEDS_ASYNCIO = "an async handler needs a queue of distdb.aio.Client"
 
 
-def _refuse_coroutine(result: object) -> None:
-    """Keeps an item from counting as done if its handler has only created a coroutine."""
+def _call(handler: Callable[[Item], object], item: Item) -> None:
+    """Calls `handler`, and raises an Exception if the work on `item` has failed."""
+    try:
+        result = handler(item)
+    except BaseException as error:
+        if _gevent.is_timeout(error):
+            raise TimeoutError("the handler has timed out") from error
+        raise
+    # A handler that has only created a coroutine has done no work.
     if inspect.iscoroutine(result):
         result.close()
         raise TypeError(_NEEDS_ASYNCIO)

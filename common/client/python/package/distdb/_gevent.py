@@ -69,6 +69,11 @@ def current_hub() -> Any:
     return None if hub is None or hub is sys.modules["greenlet"].getcurrent() else hub
 
 
+def is_timeout(error: BaseException) -> bool:
+    """Returns whether `error` is a `gevent.Timeout`, which is not an Exception."""
+    return isinstance(error, getattr(sys.modules.get("gevent.timeout"), "Timeout", ()))
+
+
 def wait(hub: Any, task: _native.Task[T]) -> T:
     """Waits for `task`. An exception that is thrown into the greenlet cancels the task."""
     waiters = _waiters_by_hub.get(hub)

@@ -222,11 +222,23 @@ class Queue(_base.Queue):
             with item._handled_by(worker):
                 async with item:
                     try:
-                        if inspect.isawaitable(result := handler(item)):
-                            await result
+                        await _call(handler, item)
                     except Exception:
                         await result_of(worker.hold_failed_item())
                         raise
+
+
+async def _call(handler: Callable[[Item], object], item: Item) -> None:
+    """Awaits `handler`, and raises an Exception if the work on `item` has failed."""
+    try:
+        if inspect.isawaitable(result := handler(item)):
+            await result
+    except asyncio.CancelledError as error:
+        # Before Python 3.11, a task does not say whether it is the one that was cancelled.
+        cancelling = getattr(asyncio.current_task(), "cancelling", None)
+        if cancelling is None or cancelling():
+            raise
+        raise RuntimeError("the handler has awaited something that was cancelled") from error
 
 
 class Client(_base.Client, _Closing):
