@@ -81,7 +81,7 @@ def test_both_clients_have_the_same_documented_methods(name):
     def methods(kind):
         public = [pair for pair in inspect.getmembers(kind, callable) if pair[0][0] != "_"]
         assert all(inspect.getdoc(method) for _, method in public)
-        return {name: inspect.signature(method) for name, method in public}
+        return {name: [*inspect.signature(method).parameters.items()] for name, method in public}
 
     assert methods(getattr(distdb, name)) == methods(getattr(distdb.aio, name))
 

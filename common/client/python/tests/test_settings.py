@@ -113,6 +113,20 @@ def test_tasks_share_a_follower_and_a_watch_that_nobody_has_awaited(adb):
     asyncio.run(main())
 
 
+def test_a_task_that_waits_through_new_tasks_gets_a_change_that_another_has_got(adb):
+    async def wait_in_a_new_task(flags, timeout):
+        return await asyncio.create_task(flags.wait_changed(timeout))
+
+    async def main():
+        async with adb.follow("flags/") as flags:
+            await wait_in_a_new_task(flags, 0)
+            await adb.put("flags/x", "on")
+            assert await asyncio.create_task(wait_in_a_new_task(flags, PATIENCE))
+            assert await wait_in_a_new_task(flags, PATIENCE)
+
+    asyncio.run(main())
+
+
 def test_a_fork_during_updates_and_an_outage_inherits_a_consistent_copy(start):
     program = start(
         python(f"""

@@ -207,15 +207,14 @@ class Follower(Wrapper[_native.Follower], Mapping[str, Entry]):
             logger.warning("the value of %r is not %s, so its default is used", key, kind)
         return default
 
-    def _next_change(self, timeout: float | None) -> _native.Task[int | None]:
-        """Returns the task of `wait_changed`. Pass its result to `_report_change`."""
-        seen = self._reported_to.setdefault(_callers.innermost(), self._reported)
-        return self._native.wait_changed(seen, timeout)
+    def _seen_by(self, caller: object) -> int:
+        """Returns the generation after which a change is new to a thread, task or greenlet."""
+        return self._reported_to.setdefault(caller, self._reported)
 
-    def _report_change(self, generation: int | None) -> bool:
+    def _report_change(self, caller: object, generation: int | None) -> bool:
         if generation is None:
             return False
-        self._reported_to[_callers.innermost()] = generation
+        self._reported_to[caller] = generation
         self._reported = max(self._reported, generation)
         return True
 

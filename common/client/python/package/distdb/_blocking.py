@@ -8,7 +8,7 @@ import json
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Optional, TypeVar
 
-from . import _base, _blocks, _gevent, _log, _native
+from . import _base, _blocks, _callers, _gevent, _log, _native
 from ._errors import Closed
 from ._results import Changes, Event, Leader
 
@@ -98,7 +98,9 @@ class Follower(_base.Follower, _Closing):
         A change since the previous call counts, so a loop misses none. Each thread, task or
         greenlet that waits gets each change. Returns False after `timeout` seconds without one.
         """
-        return self._report_change(_wait(self._next_change(timeout)))
+        caller = _callers.innermost()
+        task = self._native.wait_changed(self._seen_by(caller), timeout)
+        return self._report_change(caller, _wait(task))
 
 
 class _Guard(_base.Guard):

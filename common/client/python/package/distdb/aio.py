@@ -142,13 +142,21 @@ class Observer(_Stream[Optional[Leader]]):
 class Follower(_base.Follower, _Closing):
     """A `distdb.Follower` for asyncio. Reads are local, and need no `await`."""
 
-    async def wait_changed(self, timeout: float | None = None) -> bool:
+    def wait_changed(self, timeout: float | None = None) -> Coroutine[Any, Any, bool]:
         """Waits until the entries or `is_current()` have changed, and returns True.
 
         A change since the previous call counts, so a loop misses none. Each thread, task or
         greenlet that waits gets each change. Returns False after `timeout` seconds without one.
         """
-        return self._report_change(await result_of(self._next_change(timeout)))
+        # Identify the caller now, because `asyncio.wait_for` may run the coroutine in a new task.
+        caller = _callers.innermost()
+        seen = self._seen_by(caller)
+
+        async def wait_changed() -> bool:
+            generation = await result_of(self._native.wait_changed(seen, timeout))
+            return self._report_change(caller, generation)
+
+        return wait_changed()
 
 
 class _Guard(_base.Guard):
