@@ -7,7 +7,7 @@ import pickle
 import pytest
 
 import distdb
-from nodes import PATIENCE, SLOWNESS, eventually
+from nodes import PATIENCE, SLOWNESS, eventually, python
 
 
 def levels_of(caplog, text):
@@ -22,6 +22,25 @@ def test_an_outage_is_logged_once_with_its_end(db, node, caplog):
     db.get("a")
     eventually(lambda: levels_of(caplog, f"reconnected to {node.socket}") == ["INFO"])
     assert levels_of(caplog, str(node.socket))[-2:] == ["WARNING", "INFO"]
+
+
+def test_a_forked_child_that_only_reads_a_follower_logs_an_outage(node, start):
+    program = start(
+        python("""
+        import logging
+        flags = db.follow("flags/")
+        if os.fork() == 0:
+            logging.basicConfig(stream=sys.stdout, format="%(message)s")
+            print(flags.flag("flags/x"))
+            sys.stdin.read()
+        else:
+            os.wait()
+        """)
+    )
+    assert program.line() == "False"
+    node.kill()
+    assert program.line().startswith("no connection to the node")
+    assert program.finish()[0] == 0
 
 
 def test_a_lost_lock_is_logged_without_any_call(db, node, caplog):

@@ -14,7 +14,7 @@ from collections.abc import Callable, ItemsView, Iterator, Mapping, Sequence, Va
 from os import PathLike
 from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar, overload
 
-from . import _callers, _native
+from . import _callers, _log, _native
 from ._errors import Error
 from ._log import logger
 from ._results import Entries, Entry, Event, Omitted
@@ -143,14 +143,19 @@ class Follower(Wrapper[_native.Follower], Mapping[str, Entry]):
         # The revision of each unusable value that has been logged.
         self._logged_revisions: dict[str, int] = {}
 
+    def _reader(self) -> _native.Follower:
+        """Returns the object to read from. A forked child that only reads must log outages too."""
+        _log.start()
+        return self._native
+
     def __getitem__(self, key: str) -> Entry:
-        entry = self._native.get(key)
+        entry = self._reader().get(key)
         if entry is None:
             raise KeyError(key)
         return entry
 
     def __len__(self) -> int:
-        return self._native.len()
+        return self._reader().len()
 
     def __iter__(self) -> Iterator[str]:
         return (entry.key for entry in self.snapshot())
@@ -196,7 +201,7 @@ class Follower(Wrapper[_native.Follower], Mapping[str, Entry]):
     def _setting(
         self, key: str, default: D, parse: Callable[[bytes], T | None], kind: str
     ) -> T | D:
-        entry = self._native.get(key)
+        entry = self._reader().get(key)
         if entry is None:
             return default
         value = parse(entry.value)
@@ -220,7 +225,7 @@ class Follower(Wrapper[_native.Follower], Mapping[str, Entry]):
 
     def snapshot(self) -> Entries:
         """Returns all entries as they are at one revision."""
-        return self._native.snapshot()
+        return self._reader().snapshot()
 
     def copy(self) -> dict[str, Entry]:
         """Returns a dict of one revision. `dict(follower)` could meet a key that has just gone."""
@@ -237,7 +242,7 @@ class Follower(Wrapper[_native.Follower], Mapping[str, Entry]):
     @property
     def revision(self) -> int:
         """The revision that the copy has reached."""
-        return self._native.revision()
+        return self._reader().revision()
 
     def is_current(self) -> bool:
         """Returns False while the copy may be out of date. It catches up by itself."""
@@ -249,7 +254,7 @@ class Follower(Wrapper[_native.Follower], Mapping[str, Entry]):
 
     def check(self) -> None:
         """Raises the Error that keeps the copy from being current, if there is one."""
-        self._native.check()
+        self._reader().check()
 
     def close(self) -> None:
         """Stops following. Later reads raise Closed."""
