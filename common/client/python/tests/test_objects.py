@@ -66,8 +66,8 @@ def test_each_object_says_what_it_is(db, adb, node):
     with db.watch(prefix="app/") as watch, db.observe("job") as leaders:
         assert repr(watch) == '<distdb.Watch prefix="app/">'
         assert repr(leaders) == '<distdb.Observer "job">'
-    assert "app/a" in repr(distdb.Op.put("app/a", "1"))
-    assert "app/a" in repr(distdb.Compare.exists("app/a"))
+    assert repr(distdb.Op.put("a", "x" * 99)) == f'<distdb.Op put "a" b"{"x" * 40}"...>'
+    assert repr(distdb.Compare.number("a", "<", 2.5)) == '<distdb.Compare number "a" < 2.5>'
 
 
 def test_a_client_and_a_queue_can_be_pickled(db, adb):
