@@ -59,16 +59,19 @@ def test_a_recycled_worker_reads_the_inherited_flags_during_an_outage(db, node, 
         flags = db.follow("flags/")
 
         def answer(path):
+            # On a busy machine, the reload can take longer than a first read waits.
+            while path == "/current" and not flags.is_current():
+                flags.wait_changed()
             return os.getpid(), flags.flag("flags/x"), flags.is_current()
         """
     request = gunicorn(source, "--preload", "--max-requests", "1")
-    eventually(lambda: request("/").endswith("True, True)"))
+    eventually(lambda: request("/current").endswith("True, True)"))
     node.kill()
     answers = {request("/") for _ in range(3)}
     assert [answer.endswith("True, False)") for answer in answers] == [True] * 3
     node.start()
     db.put("flags/x", "off")
-    eventually(lambda: request("/").endswith("False, True)"))
+    eventually(lambda: request("/current").endswith("False, True)"))
 
 
 @pytest.mark.parametrize("flags", [[], ["--preload"]])

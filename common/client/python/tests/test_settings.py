@@ -88,6 +88,8 @@ def test_a_refusal_after_the_wait_is_reported_by_check(db, node):
 
 def test_each_thread_that_shares_a_follower_gets_each_change(db, background):
     def wait_for_last(flags):
+        # A thread gets each change since its first call.
+        flags.wait_changed(0)
         while flags.number("flags/n") != 20:
             assert flags.wait_changed(PATIENCE)
 

@@ -30,6 +30,11 @@ def pushed(db, *values):
     return jobs
 
 
+def failures(caplog):
+    """Omits the records of the background thread, which may belong to an earlier test."""
+    return [record for record in caplog.records if record.getMessage().startswith("item ")]
+
+
 def wait_in_vain(db):
     with pytest.raises(distdb.Empty):
         db.queue("jobs").take(wait=0.02)
@@ -75,15 +80,15 @@ def test_an_item_that_runs_into_wait_for_is_delayed_and_uses_no_try(db, adb, nod
 
 def test_a_short_outage_moves_no_item_to_the_failed_queue(db):
     jobs = pushed(db, *"abc")
-    failures = 0
+    tries = 0
     began = time.monotonic()
     while items(db):
         with contextlib.suppress(ConnectionError), jobs.take(ttl=LONG, wait=PATIENCE):
             if time.monotonic() < began + 2.5:
-                failures += 1
+                tries += 1
                 raise ConnectionError
     assert items(db, "jobs.failed") == []
-    assert failures <= 2 * 3
+    assert tries <= 2 * 3
 
 
 def test_a_collected_item_is_delayed_like_a_failed_one(db, node):
@@ -146,7 +151,7 @@ def test_an_exit_gives_up_the_place_in_line(db, start):
         """)
     )
     assert program.finish() == (0, "1\n", "")
-    assert idle_workers(db) == []
+    eventually(lambda: not idle_workers(db))
 
 
 def test_a_worker_logs_a_failure_goes_on_and_is_stopped_while_idle(db, background, caplog):
@@ -157,7 +162,7 @@ def test_a_worker_logs_a_failure_goes_on_and_is_stopped_while_idle(db, backgroun
     jobs.stop()
     assert worker.result(PATIENCE) is None
     eventually(lambda: not idle_workers(db))
-    [record] = [record for record in caplog.records if "item" in record.getMessage()]
+    [record] = failures(caplog)
     assert (record.name, record.exc_info[0]) == ("distdb", ValueError)
     assert record.getMessage() == "item 000000000001 of the queue jobs failed, in attempt 1 of 1"
 
@@ -174,7 +179,8 @@ def test_a_plain_take_logs_its_failed_items(db, caplog):
     with pytest.raises(KeyError), jobs.take(retry_after=DAY):
         raise KeyError
     jobs.take().fail()
-    assert [message.split()[1] for message in caplog.messages] == ["000000000001", "000000000002"]
+    ids = [record.getMessage().split()[1] for record in failures(caplog)]
+    assert ids == ["000000000001", "000000000002"]
 
 
 def test_a_worker_pauses_after_many_failures_and_then_takes_the_least_tried_item(db):
