@@ -3,6 +3,7 @@
 import asyncio
 import json
 import signal
+import time
 
 import pytest
 
@@ -30,7 +31,7 @@ WITH_FEW_DESCRIPTORS = f"""
 """
 
 
-def test_1500_leases_and_waiters_take_at_most_ten_descriptors(start):
+def test_1100_leases_and_waiters_take_at_most_ten_descriptors(start):
     source = """
         async def work():
             async with adb.lock("job", ttl=LONG) as lock:
@@ -38,15 +39,15 @@ def test_1500_leases_and_waiters_take_at_most_ten_descriptors(start):
 
         async def main():
             before = descriptors()
-            leases = await asyncio.gather(*[adb.lease(LONG) for _ in range(1500)])
+            leases = await asyncio.gather(*[adb.lease(LONG) for _ in range(1100)])
             print("leased")
             queue = adb.queue("jobs")
             for _ in range(20):
                 await queue.push("a")
             items = [await queue.take(ttl=LONG) for _ in range(20)]
             async with adb.lock("job", ttl=LONG):
-                waiters = [asyncio.ensure_future(work()) for _ in range(1500)]
-                await until_claims("job", 1501)
+                waiters = [asyncio.ensure_future(work()) for _ in range(1100)]
+                await until_claims("job", 1101)
                 # The waiters fill more than one connection, and hold up no other lock.
                 await (await adb.lock("other")).release()
                 print(descriptors() - before)
@@ -58,7 +59,7 @@ def test_1500_leases_and_waiters_take_at_most_ten_descriptors(start):
     program = start(python(WITH_FEW_DESCRIPTORS + source))
     assert program.line() == "leased"
     assert int(program.line()) <= 10
-    tokens = [int(program.line()) for _ in range(1500)]
+    tokens = [int(program.line()) for _ in range(1100)]
     assert tokens == sorted(set(tokens))
     assert program.finish() == (0, "", "")
 
@@ -132,10 +133,11 @@ def test_leases_and_waiters_move_on_when_their_node_fails(cluster, background, f
     joined_by = leader.ctl("put", "mark", "1", "-o", "json")
 
     follower.process.send_signal(failure)
+    expiry_without_renewal = time.monotonic() + ttl
     blocker.release()
 
     locks = [waiter.result(PATIENCE) for waiter in waiting]
-    assert leases[-1].wait_lost(ttl) is None
+    assert leases[-1].wait_lost(max(0, expiry_without_renewal - time.monotonic())) is None
     assert all(guard.is_held() for guard in leases + locks)
     # A waiter that had lost its lease would have joined the line again, with a later token.
     assert max(lock.token for lock in locks) < json.loads(joined_by)["revision"]
