@@ -78,6 +78,13 @@ finds_nothing() {
     [ "$(ctl queue list jobs | cut -f 4)" = $'a\nb c' ]
 }
 
+@test "a take in a batch sees the push before it, and not the one after it" {
+    start_single
+    take='{"op":"queue_take","queue":"jobs","ttl_ms":600000}'
+    expect 0 ctl batch <<<"$(printf '%s\n' 'queue push jobs a' "$take" "$take" 'queue push jobs b')"
+    [ "$(grep '^{' <<<"$output" | jq -r .result.item.value | xargs)" = 'a null' ]
+}
+
 @test "batch and import of 10,000 keys take fewer than 1,000 entries, also under a lock" {
     start_cluster 3
     seq -f 'put plain/%g v' 10000 >plain

@@ -80,7 +80,7 @@ pub enum Asked {
     /// A request that the client has built or parsed.
     Command(Box<Call>),
     /// An unparsed protocol line, which is forwarded unchanged except for its id.
-    Line { line: Vec<u8>, may_change: bool },
+    Line { line: Vec<u8>, may_change: bool, is_queue_take: bool },
 }
 
 impl Asked {
@@ -89,6 +89,13 @@ impl Asked {
         match self {
             Self::Command(call) => call.request.may_change(),
             Self::Line { may_change, .. } => *may_change,
+        }
+    }
+
+    fn is_queue_take(&self) -> bool {
+        match self {
+            Self::Command(call) => matches!(call.request, Request::QueueTake(_)),
+            Self::Line { is_queue_take, .. } => *is_queue_take,
         }
     }
 
@@ -108,11 +115,13 @@ impl Asked {
     }
 }
 
-/// Decides when a pipelined request must wait for the answers to earlier requests. There are two
+/// Decides when a pipelined request must wait for the answers to earlier requests. There are three
 /// cases:
 ///
 /// - A read waits for earlier writes, and a write for earlier reads, because a node may reorder
 ///   them.
+/// - A `queue_take` is alone in flight, because a node serves it as a read if no item is free, and
+///   as a write otherwise.
 /// - In a client session, a write waits for earlier writes to the same key. In causal mode, a write
 ///   replaces only values that the client has seen confirmed or has read. Without the wait, both
 ///   values would be kept as a conflict.
@@ -122,6 +131,7 @@ pub struct Order {
     /// Whether the unanswered requests are writes (`true`) or reads (`false`). The two kinds are
     /// never in flight together.
     may_change: bool,
+    was_last_queue_take: bool,
     written: UnansweredWriteKeys,
 }
 
@@ -132,14 +142,19 @@ impl Order {
     /// until earlier writes to that key are answered. In causal mode, it would otherwise conflict
     /// with them instead of replacing them.
     pub fn new(has_session: bool) -> Self {
-        Self { has_session, may_change: false, written: UnansweredWriteKeys::default() }
+        let written = UnansweredWriteKeys::default();
+        Self { has_session, may_change: false, was_last_queue_take: false, written }
     }
 
     /// Records `request` as the next one in the pipeline. Returns `true` if the caller must wait
     /// for the answers to all earlier requests before sending it.
     #[must_use]
     pub fn add(&mut self, request: &Asked) -> bool {
-        let must_wait = request.may_change() != self.may_change || self.written.overlaps(request);
+        let may_be_reordered = request.may_change() != self.may_change
+            || request.is_queue_take()
+            || self.was_last_queue_take;
+        self.was_last_queue_take = request.is_queue_take();
+        let must_wait = may_be_reordered || self.written.overlaps(request);
         if must_wait {
             self.may_change = request.may_change();
             self.written = UnansweredWriteKeys::default();
@@ -193,7 +208,7 @@ mod tests {
         let line = line.as_bytes();
         match Call::parse(line) {
             Ok(call) => Asked::Command(Box::new(call)),
-            Err(_) => Asked::Line { line: line.to_vec(), may_change: true },
+            Err(_) => Asked::Line { line: line.to_vec(), may_change: true, is_queue_take: false },
         }
     }
 

@@ -56,9 +56,10 @@ pub(super) fn request(line: &[u8], id: u64) -> Result<BatchRequest, CliError> {
     }
     let mut line = serde_json::to_vec(&members).expect("it came from JSON");
     let (request, may_change) = call::understand(&line);
+    let is_queue_take = matches!(request, Some(Request::QueueTake(_)));
     let list = request.filter(Request::lists).map(Box::new);
     line.push(b'\n');
-    let outgoing = Asked::Line { line, may_change };
+    let outgoing = Asked::Line { line, may_change, is_queue_take };
     Ok(BatchRequest { outgoing, format: BatchReplyFormat::Line(own_id, list), precheck: None })
 }
 
