@@ -69,6 +69,17 @@ finds_nothing() {
     [ "$(ctl get queue/jobs/tries/000000000001)" = 1 ]
 }
 
+@test "a take that times out at a frozen node costs its item no try" {
+    start_single
+    ctl queue push jobs a
+    kill -STOP "${pids[node1]}"
+    # With a timeout of the user's, the worker would give up.
+    background env -u DISTDB_TIMEOUT "$bin/distdbctl" queue take jobs --tries 1 --ttl 1h -- tee item 2>said
+    eventually grep -q 'waiting to resume' said
+    kill -CONT "${pids[node1]}"
+    eventually grep -qsx a item
+}
+
 @test "a batch pushes items in order, but not with --once" {
     start_single
     expect 0 ctl batch <<<$'queue push jobs a\nqueue push jobs "b c"\nget queue/jobs/last'

@@ -29,7 +29,7 @@ use distdb_protocol::client::session::{Seen, concerns};
 use distdb_protocol::client::{Error, Machine, Patience, Policy};
 use distdb_protocol::ops::failure::Applied;
 use distdb_protocol::ops::reply::{Header, ReplyLine};
-use distdb_protocol::ops::request::{Call, OnceId, Request};
+use distdb_protocol::ops::request::{Call, OnceId, Request, RequestTag};
 use distdb_protocol::ops::status::Hello;
 use distdb_protocol::ops::status::Status;
 use serde::de::{DeserializeOwned, IgnoredAny};
@@ -190,7 +190,17 @@ impl CliNodeClient {
         request: &Request,
         once: Option<&OnceId>,
     ) -> Result<Vec<u8>, CliError> {
-        let mut call = Call { once: once.cloned(), ..Call::new(request.clone()) };
+        self.call_with_id(request, once, None)
+    }
+
+    /// Like [`Self::call_raw`]. If `tag` is given, all attempts use that request id.
+    pub(crate) fn call_with_id(
+        &mut self,
+        request: &Request,
+        once: Option<&OnceId>,
+        tag: Option<RequestTag>,
+    ) -> Result<Vec<u8>, CliError> {
+        let mut call = Call { once: once.cloned(), tag, ..Call::new(request.clone()) };
         let session = if concerns(&mut call.request) { self.session()? } else { None };
         if let Some((_, seen)) = &session {
             seen.tell(&mut call.request);
@@ -239,6 +249,14 @@ impl CliNodeClient {
         deadline: Deadline,
     ) -> Result<ReplyLine<R>, CliError> {
         Ok(self.link.run(self.link.attempts(Call::new(request.clone()), deadline))?.0)
+    }
+
+    pub(crate) fn next_request_id(&self) -> RequestTag {
+        self.link.next_request_id()
+    }
+
+    pub(crate) fn withdraw_from_queue(&mut self, call: Call, timeout: Duration) {
+        self.link.withdraw_from_queue(call, timeout);
     }
 
     /// Sends a request without retrying.

@@ -9,16 +9,15 @@ pub(super) use place::QueuePlaces;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use distdb_protocol::client::driver::{Driver, run_blocking};
-use distdb_protocol::client::queue::{self, Job, QueueKeys, TakeDriver};
+use distdb_protocol::client::driver::run_blocking;
+use distdb_protocol::client::queue::{self, Job, LEAVE_MAX, QueueKeys, TakeDriver};
 use distdb_protocol::client::watch::{Event, Watches};
 use distdb_protocol::client::{Error, Machine};
 use distdb_protocol::identity::LeaseId;
 use distdb_protocol::ops::fences::Fences;
-use distdb_protocol::ops::request::{Call, OnceId};
+use distdb_protocol::ops::request::{OnceId, RequestTag};
 use distdb_protocol::time::Time;
 use distdb_protocol::value::Value;
-use serde::de::IgnoredAny;
 
 use crate::blocking::driver::BlockingDriver;
 use crate::blocking::queue::stop::StopFlag;
@@ -111,10 +110,12 @@ struct Taking {
 
 impl Drop for Taking {
     fn drop(&mut self) {
-        for Call { request, .. } in self.take.withdrawal() {
+        let link = &mut self.worker.driver.link;
+        for call in self.take.withdrawal() {
+            // A call with a request id is a take that has already waited for the whole timeout.
+            let timeout = if call.tag.is_some() { LEAVE_MAX } else { link.policy().timeout };
             // If this fails, other workers overtake this one after a second or two.
-            let _ =
-                run_blocking(self.worker.driver.conclude::<IgnoredAny>(request, Duration::ZERO));
+            link.withdraw_from_queue(call, timeout);
         }
     }
 }
@@ -140,6 +141,10 @@ impl TakeDriver for Worker {
 
     fn lease_clock(&self) -> Time {
         Clock::Boot.now()
+    }
+
+    fn request_id(&mut self) -> Option<RequestTag> {
+        Some(self.driver.link.next_request_id())
     }
 
     async fn adopt_lease(

@@ -7,15 +7,16 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use distdb_protocol::client::pipeline::Answers;
+use distdb_protocol::client::queue::return_of_item;
 use distdb_protocol::client::retry::{Attempts, Awaits, RequestIds, Step};
 use distdb_protocol::client::watch::CONNECT_MAX;
 use distdb_protocol::client::{Error, ErrorKind, Machine, Output, Patience, Policy};
 use distdb_protocol::ops::Id;
 use distdb_protocol::ops::failure::{Applied, ErrorCode};
 use distdb_protocol::ops::reply::ReplyLine;
-use distdb_protocol::ops::request::Call;
+use distdb_protocol::ops::request::{Call, RequestTag};
 use nix::poll::PollFlags;
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 
 use crate::raw::clock::{Clock, Deadline};
 use crate::raw::connection::{Channel, ReceiveError};
@@ -157,6 +158,22 @@ impl<T: Transport> Link<T> {
                 }
             }
         }
+    }
+
+    /// Returns an unused request id, for a write that the caller may have to repeat.
+    pub fn next_request_id(&self) -> RequestTag {
+        self.ids().next_id()
+    }
+
+    /// Sends a `call` with which a queue's worker undoes what it has begun, and gives back the item
+    /// that this may take. Failures are ignored, as the item's lease expires by itself.
+    pub fn withdraw_from_queue(&mut self, call: Call, timeout: Duration) {
+        let request = call.request.clone();
+        let attempts = self.lasting_attempts(call, Deadline::after(timeout));
+        let Ok((_, answer)) = self.run::<IgnoredAny>(attempts) else { return };
+        let Some(finish) = return_of_item(&request, &answer) else { return };
+        let attempts = self.lasting_attempts(Call::new(finish), Deadline::after(timeout));
+        let _ = self.run::<IgnoredAny>(attempts);
     }
 
     fn pause(&self, duration: Duration) -> Result<(), Error> {

@@ -40,8 +40,11 @@ pub trait FenceDriver {
 
 /// Sends `call`, a write of keys, under the driver's fences. Returns the line of its answer.
 pub async fn write(driver: &mut impl FenceDriver, call: &Call) -> Result<Vec<u8>, Error> {
+    let mut tag = call.tag.clone();
     loop {
-        let fenced = prepare(driver, &mut None, call).await?;
+        let mut fenced = prepare(driver, &mut None, call).await?;
+        // The cluster remembers a refusal under its request id, so only one attempt may use that.
+        fenced.call.tag = tag.take();
         match driver.send(fenced.call.clone()).await {
             Err(error) if fenced.scope.is_freed_of(driver, &error) => {}
             outcome => return outcome.map(|line| fenced.answer(line)),

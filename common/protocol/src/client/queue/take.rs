@@ -12,9 +12,10 @@ use crate::client::queue::job::{Job, JobOptions, LeaseState};
 use crate::client::queue::kept_places::Place;
 use crate::client::queue::position::IdleWorkerAction;
 use crate::client::watch::{Event, Watches};
-use crate::client::{Error, Policy, decode};
+use crate::client::{Error, Patience, Policy, decode};
 use crate::identity::LeaseId;
 use crate::key::Key;
+use crate::ops::failure::ErrorCode;
 use crate::ops::keys::Put;
 use crate::ops::locks::NamedLease;
 use crate::ops::queue::{ItemOutcome, QueueFinish, QueueKeys, QueueTake, Taken, TakenItem};
@@ -37,7 +38,8 @@ pub trait TakeDriver {
     /// Returns the time on the clock by which leases are renewed.
     fn lease_clock(&self) -> Time;
 
-    /// Returns a new request id, if the worker can be cancelled while its request is in flight.
+    /// Returns a new request id, with which the worker can repeat a `queue_take` that gets no
+    /// answer. Without an id, the item of such a request loses a try.
     fn request_id(&mut self) -> Option<RequestTag> {
         None
     }
@@ -103,10 +105,12 @@ pub struct Take {
     options: JobOptions,
     /// What the worker's keys show as their owner.
     worker: Value,
+    policy: Policy,
     idle: IdleQueueWorker,
-    /// The `queue_take` that may have been applied, but whose item the caller has not got yet.
-    open_take: Option<Call>,
-    /// The same for a cluster at version 6.
+    /// The `queue_take` that may have been applied, but whose item the caller has not got yet, and
+    /// the time of the lease clock at which it was first sent.
+    open_take: Option<(Call, Time)>,
+    /// The claim that is in flight in a cluster at version 6.
     claim: Option<TicketClaim>,
     /// The leases of items that have no tries left, but could not be moved. They keep these items
     /// out of the way while the worker looks for another.
@@ -147,6 +151,7 @@ impl Take {
             queue,
             options,
             worker,
+            policy,
             idle,
             open_take: None,
             claim: None,
@@ -218,7 +223,8 @@ impl Take {
         let unmoved =
             self.unmoved.iter().map(|lease| Request::LeaseRevoke(NamedLease::new(*lease)));
         let requests = claim.chain(unmoved).chain(self.idle.removal(&[]));
-        self.open_take.iter().cloned().chain(requests.map(Call::new)).collect()
+        let open_take = self.open_take.iter().map(|(call, _)| call.clone());
+        open_take.chain(requests.map(Call::new)).collect()
     }
 
     /// Records that the calls of [`Self::withdrawal`] were sent.
@@ -238,8 +244,12 @@ impl Take {
         self.unmoved.clear();
         let mut search = Search::default();
         while !driver.is_interrupted() {
+            let is_repeat = self.open_take.is_some();
             let outcome = self.step(driver, no_wait, &mut search).await;
-            self.open_take = None;
+            let is_unanswered = outcome.as_ref().is_err_and(|error| self.is_outage(error));
+            if !is_unanswered {
+                self.open_take = None;
+            }
             self.claim = None;
             match outcome {
                 Ok(QueuePollOutcome::Claimed(job)) => return Ok(Some(job)),
@@ -249,10 +259,19 @@ impl Take {
                 Err(error) if !search.uses_tickets && before_finalize::is_needed_after(&error) => {
                     search.uses_tickets = true;
                 }
+                // The cluster may have forgotten the old request id, so try a new one.
+                Err(_) if is_repeat && !is_unanswered => {}
                 Err(error) => return Err(error),
             }
         }
         Ok(None)
+    }
+
+    /// Returns whether a request that has failed with `error` is worth repeating under its id.
+    /// `overloaded` can be the request's stored outcome, which a repeat would get again.
+    fn is_outage(&self, error: &Error) -> bool {
+        self.policy.may_pass(error, Patience::Lasting)
+            && error.code() != Some(ErrorCode::Overloaded)
     }
 
     /// Takes the next step towards claiming an item.
@@ -262,6 +281,9 @@ impl Take {
         no_wait: bool,
         search: &mut Search,
     ) -> Result<QueuePollOutcome, Error> {
+        if self.open_take.is_some() {
+            return self.take(driver, &[], search).await;
+        }
         let must_end = no_wait || search.move_error.is_some();
         if !search.uses_tickets && !self.idle.is_in_line() {
             // A worker that is not idle may take any free item, so it need not read the queue.
@@ -300,22 +322,22 @@ impl Take {
         Ok(QueuePollOutcome::NoneFree)
     }
 
-    /// Sends a `queue_take`. If that gets an item, this worker and the `overtaken` ones leave the
-    /// line of idle workers.
+    /// Sends a `queue_take`, or repeats the one that has no answer yet. If that gets an item, this
+    /// worker and the `overtaken` ones leave the line of idle workers.
     async fn take(
         &mut self,
         driver: &mut impl TakeDriver,
         overtaken: &[Key],
         search: &mut Search,
     ) -> Result<QueuePollOutcome, Error> {
-        let mut take = QueueTake::new(self.queue.clone(), millis(self.options.ttl));
-        take.worker = self.worker.clone();
-        take.least_tried = self.prefers_least_tried;
-        take.woken =
-            self.idle.leaving(overtaken).map(|key| self.queue.id(key).to_owned()).collect();
-        let call = Call { tag: driver.request_id(), ..Call::new(Request::QueueTake(take)) };
-        self.open_take = call.tag.is_some().then(|| call.clone());
-        let sent = driver.lease_clock();
+        let (call, sent) = match self.open_take.take() {
+            Some(open_take) => open_take,
+            None => {
+                let request = self.take_request(overtaken);
+                (Call { tag: driver.request_id(), ..Call::new(request) }, driver.lease_clock())
+            }
+        };
+        self.open_take = call.tag.is_some().then(|| (call.clone(), sent));
         let taken: Taken = decode::result(&driver.requests().send(call).await?)?;
         search.has_found_nothing = taken.item.is_none();
         let Some(item) = taken.item else { return Ok(QueuePollOutcome::LookAgain) };
@@ -328,9 +350,24 @@ impl Take {
         }
         // The worker may still have a lease from before `upgrade finalize`.
         driver.release().await;
-        driver.adopt_lease(job.lease(), self.options.ttl, sent).await?;
+        if let Err(error) = driver.adopt_lease(job.lease(), self.options.ttl, sent).await {
+            if error.is_lease_over() {
+                // The work has not begun, so give the try back, unless the item has passed on.
+                let _ = job.release(driver.requests()).await;
+            }
+            return Err(error);
+        }
         self.prefers_least_tried = false;
         Ok(QueuePollOutcome::Claimed(job))
+    }
+
+    fn take_request(&self, overtaken: &[Key]) -> Request {
+        let mut take = QueueTake::new(self.queue.clone(), millis(self.options.ttl));
+        take.worker = self.worker.clone();
+        take.least_tried = self.prefers_least_tried;
+        take.woken =
+            self.idle.leaving(overtaken).map(|key| self.queue.id(key).to_owned()).collect();
+        Request::QueueTake(take)
     }
 
     /// Moves an item that has no tries left to the queue `NAME.failed`.

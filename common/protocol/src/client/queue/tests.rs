@@ -53,6 +53,21 @@ fn a_take_that_is_cancelled_in_flight_is_repeated_under_its_id_and_its_item_retu
 }
 
 #[test]
+fn a_take_that_times_out_is_repeated_under_its_id_until_the_cluster_refuses_that() {
+    let mut world = World::new(vec![taken(1)]);
+    for code in [ErrorCode::BadRequest, ErrorCode::Timeout] {
+        world.requests.answers.push_front(Err(Failure::new(code, "failed").into()));
+    }
+    let mut take = take(None);
+    run_blocking(take.next(&mut world, Some(Duration::ZERO))).unwrap_err();
+    assert_eq!(take.withdrawal(), world.requests.sent);
+    assert!(run_blocking(take.next(&mut world, None)).unwrap().is_some());
+    let [first, repeated, new] = &world.requests.sent[..] else { panic!("three requests") };
+    assert_eq!(first, repeated);
+    assert_ne!(first.tag, new.tag);
+}
+
+#[test]
 fn an_exhausted_item_that_can_not_move_keeps_no_other_waiting() {
     let mut world = World::new(vec![taken(3)]);
     world.requests.answers.push_back(Err(Failure::new(ErrorCode::Denied, "no").into()));

@@ -8,6 +8,7 @@ use distdb_protocol::client::queue::{Notice, TakeDriver, WorkDriver};
 use distdb_protocol::client::watch::{Event, Watches};
 use distdb_protocol::client::{Error, Machine};
 use distdb_protocol::identity::{ClusterId, LeaseId};
+use distdb_protocol::ops::request::RequestTag;
 use distdb_protocol::time::Time;
 
 use crate::cmd::jobs::locking;
@@ -46,6 +47,10 @@ impl TakeDriver for CliTakeDriver<'_> {
 
     fn lease_clock(&self) -> Time {
         Clock::Boot.now()
+    }
+
+    fn request_id(&mut self) -> Option<RequestTag> {
+        Some(self.client.next_request_id())
     }
 
     async fn adopt_lease(

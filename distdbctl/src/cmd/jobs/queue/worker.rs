@@ -7,15 +7,13 @@ use distdb_protocol::client::queue::{
     Job, JobOptions, LEAVE_MAX, QueueKeys, Take, TakeDriver, WorkLoop,
 };
 use distdb_protocol::client::retry::Awaits;
-use distdb_protocol::ops::request::Call;
-use serde::de::IgnoredAny;
 
 use crate::cmd::jobs::locking;
 use crate::cmd::jobs::locking::held_lease::HeldLease;
 use crate::cmd::jobs::queue::driver::CliTakeDriver;
 use crate::cmd::jobs::queue::flags::QueueTakeArgs;
 use crate::cmd::jobs::queue::job;
-use crate::connect::client::{CliNodeClient, Deadline};
+use crate::connect::client::CliNodeClient;
 use crate::connect::outage::OutageReporter;
 use crate::error::CliError;
 use crate::error::exit::CliExitCode;
@@ -56,8 +54,8 @@ pub(super) fn take(
     let work_loop = WorkLoop::new(options, wait, args.max_pause);
     let mut worker = QueueWorker { take, work_loop, driver };
     let end = worker.serve();
-    for Call { request, .. } in worker.take.withdrawal() {
-        let _ = worker.driver.client.call_until::<IgnoredAny>(&request, Deadline::after(LEAVE_MAX));
+    for call in worker.take.withdrawal() {
+        worker.driver.client.withdraw_from_queue(call, LEAVE_MAX);
     }
     run_blocking(worker.driver.release());
     end.map(ProcessTermination::reach)
