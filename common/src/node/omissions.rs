@@ -63,7 +63,7 @@ impl OmissionTracker {
         self.open.remove(&id);
     }
 
-    /// Reviews all watches if the rules or the modes have changed. Returns those that have news.
+    /// Reviews all watches if the rules or the modes have changed. Returns those with a new report.
     fn review_watches(&mut self, raft_mode: &RaftMode) -> Vec<RequestId> {
         let state = raft_mode.state();
         let (rules, digest) = &self.reviewed;

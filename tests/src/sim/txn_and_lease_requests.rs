@@ -103,7 +103,7 @@ impl World {
         (Request::Txn(txn), Some(ClientOperation::Swap { key, before, value }))
     }
 
-    /// Draws the `fences` of any request; only writes of keys may heed them. The token is that of a
+    /// Draws the `fences` of any request; only writes of keys may check them. The token is that of a
     /// recent holder, so its lock may have passed on, or may do so between two attempts.
     pub(super) fn draw_fences(&mut self) -> Fences {
         if !self.dice.chance(0.2) {
