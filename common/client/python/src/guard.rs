@@ -217,7 +217,9 @@ async fn own(
     let report_loss = async {
         if let Some(held) = &*slot.read().await {
             if let Held::Item(item) = held {
-                item.client().remember_cluster().await;
+                // The request must outlive the item, or each short item would begin another.
+                let client = item.client().clone();
+                tokio::spawn(async move { client.remember_cluster().await });
             }
             let error = held.lost().await;
             let name = lock_name.map(|name| format!(" {name:?}")).unwrap_or_default();
