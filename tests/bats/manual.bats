@@ -67,7 +67,7 @@ mode=raft
         ctl put name alice
         example=${written/5f0c93e1a7b2d648/$invitation}
         [[ $example != *queue_finish* ]] || example=$(tail -n 1 answered |
-            jq -c --argjson example "$example" '$example + (.result.item | {lease, revision})')
+            jq -c --argjson example "$example" '$example + (.result.item | {item: .id, lease, revision})')
         # A watch goes on until it is cancelled.
         printf '%s\n' "$example" '{"op":"cancel","target":7}' | say node1 >answers
         # The first piece holds all of a backup that is so small.

@@ -133,8 +133,8 @@ impl Bounds<'_> {
                 let outcomes = [ItemOutcome::Done, ItemOutcome::Returned, ItemOutcome::Failed];
                 let outcome = self.dice.pick(&outcomes);
                 let item = self.key().as_str().to_owned();
-                let mut finish =
-                    QueueFinish::new(queue, item, self.lease(), self.number(), outcome);
+                let mut finish = QueueFinish::new(queue, item, self.lease(), self.number())
+                    .with_outcome(outcome);
                 finish.delay_ms = self.dice.chance(0.3).then(|| self.ttl_ms());
                 Request::QueueFinish(finish)
             }

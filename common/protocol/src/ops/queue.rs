@@ -59,9 +59,10 @@ request_struct! {
         lease: LeaseId,
         /// The revision at which the item was taken.
         revision: u64,
-        /// `done` removes the item. The others free it, and `returned` does not count the try.
-        outcome: ItemOutcome,
     ) {
+        /// The default, `done`, removes the item. The others free it, and `returned` does not count
+        /// the try.
+        outcome: ItemOutcome = ItemOutcome::Done,
         /// Frees the item only after this time.
         delay_ms: Option<u64> = None,
         /// Moves a failed item to the end of this queue, instead of freeing it.
@@ -132,6 +133,12 @@ impl QueueTake {
 }
 
 impl QueueFinish {
+    /// Returns this request with another `outcome` than `done`.
+    #[must_use]
+    pub fn with_outcome(self, outcome: ItemOutcome) -> Self {
+        Self { outcome, ..self }
+    }
+
     pub(in crate::ops) fn check(&self) -> Result<(), Failure> {
         if self.queue.try_key("items/", &self.item).is_none() {
             return Err(Failure::bad_request("field `item`: it is not a part of a key"));

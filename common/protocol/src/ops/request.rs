@@ -382,7 +382,7 @@ operations! {
     since 7: "queue_take" QueueTake(QueueTake) -> queue::Taken: Write needs Queue,
     /// Records how the work on an item has ended, and revokes its lease. It fails with `lease_lost`
     /// if another worker has taken the item since.
-    /// `{"op":"queue_finish","queue":"mail","item":"000000000001","lease":"1a","revision":9,"outcome":"done"}`
+    /// `{"op":"queue_finish","queue":"mail","item":"1","lease":"1a","revision":9}`
     since 7: "queue_finish" QueueFinish(QueueFinish) -> reply::Written: Write needs Queue,
     // The operations below are never in logs or sent to peers.
     /// Begins a backup, and reads its first chunk.

@@ -155,7 +155,8 @@ impl Job {
     }
 
     fn finish_request(&self, outcome: ItemOutcome) -> QueueFinish {
-        QueueFinish::new(self.queue.clone(), self.id.clone(), self.lease, self.revision, outcome)
+        QueueFinish::new(self.queue.clone(), self.id.clone(), self.lease, self.revision)
+            .with_outcome(outcome)
     }
 
     async fn finish(

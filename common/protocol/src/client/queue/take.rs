@@ -431,6 +431,7 @@ impl Take {
 pub fn return_of_item(request: &Request, answer: &[u8]) -> Option<Request> {
     let Request::QueueTake(take) = request else { return None };
     let TakenItem { id, lease, revision, .. } = decode::result::<Taken>(answer).ok()?.item?;
-    let finish = QueueFinish::new(take.queue.clone(), id, lease, revision, ItemOutcome::Returned);
+    let finish = QueueFinish::new(take.queue.clone(), id, lease, revision)
+        .with_outcome(ItemOutcome::Returned);
     Some(Request::QueueFinish(finish))
 }

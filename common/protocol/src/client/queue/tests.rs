@@ -47,7 +47,8 @@ fn a_take_that_is_cancelled_in_flight_is_repeated_under_its_id_and_its_item_retu
     let returning =
         |result| return_of_item(&repeated[0].request, answer(result).to_string().as_bytes());
     let queue = QueueKeys::named("q").unwrap();
-    let finish = QueueFinish::new(queue, "000000000001".into(), LEASE, 11, ItemOutcome::Returned);
+    let finish = QueueFinish::new(queue, "000000000001".into(), LEASE, 11)
+        .with_outcome(ItemOutcome::Returned);
     assert_eq!(returning(taken(1)), Some(Request::QueueFinish(finish)));
     assert_eq!(returning(json!({})), None);
 }

@@ -219,7 +219,8 @@ fn take() -> QueueTake {
 }
 
 fn finishing(claim: &ItemClaim, outcome: ItemOutcome) -> QueueFinish {
-    QueueFinish::new(keys(), claim.id.to_string(), claim.lease, claim.revision, outcome)
+    QueueFinish::new(keys(), claim.id.to_string(), claim.lease, claim.revision)
+        .with_outcome(outcome)
 }
 
 fn finish(claim: &ItemClaim, outcome: ItemOutcome) -> Request {
