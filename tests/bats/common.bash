@@ -266,6 +266,11 @@ fill() {
     seq -f '%05.0f' 1 "$count" | sed 's/.*/put key& value&/' | ctl --node "$node" batch >/dev/null
 }
 
+# As `fill`, with a log entry for each key: a put that returns the old value shares none.
+fill_log() {
+    seq -f '%05.0f' 1 "$2" | sed 's/.*/put key& value& --previous/' | ctl --node "$1" batch >/dev/null
+}
+
 # As a crash: no signal handler runs.
 kill_node() {
     kill -KILL "${pids[$1]}"

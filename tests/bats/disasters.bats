@@ -277,7 +277,7 @@ outwait() {
     start_cluster 3
     eventually have_one_state node1 node2 node3
     for name in node1 node2; do mkdir $name.old && cp data-$name/wal-* $name.old; done
-    fill node1 20
+    fill_log node1 20
     eventually have_one_state node1 node2 node3
     declare -A addresses
     for name in node1 node2 node3; do addresses[$name]=$(address $name); done

@@ -128,9 +128,11 @@ finds_nothing() {
 
     ctl upgrade finalize
     ctl queue push work a --once first
-    ctl queue push work c
+    # The worker may take one more item with a ticket, if it was looking for one during the upgrade.
+    for item in c d; do ctl queue push work $item; done
+    eventually has_lines 'done' 4
     eventually has_requests 1 queue_finish
-    [ "$(xargs <'done')" = 'a b c' ]
+    [ "$(xargs <'done')" = 'a b c d' ]
 }
 
 @test "at version 6, an item is delayed, returned and moved as it is later" {

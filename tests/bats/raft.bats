@@ -100,7 +100,7 @@ status_of() {
     # shellcheck disable=SC2086  # Words of a command line.
     start_cluster 3 $flags
     kill_node node3
-    fill node1 1000
+    fill_log node1 1000
     # What a node keeps of its log in memory goes with a restart.
     for node in node1 node2; do
         eventually has_snapshot $node 900

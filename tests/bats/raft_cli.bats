@@ -159,7 +159,7 @@ request() {
 
 @test "status tells of leader, term, log and peers, and --all finds one state" {
     start_cluster 3
-    fill node1 100
+    fill_log node1 100
     eventually have_one_state node1 node2 node3
     expect 0 ctl status --all
     for column in leader term commit_index applied_index last_index snapshot_index \
