@@ -42,12 +42,10 @@ pub use streams::{Observer, Watcher};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ::tokio::sync::OnceCell;
 use distdb_protocol::client::observe::Observe;
 use distdb_protocol::client::retry::Awaits;
 use distdb_protocol::client::watch::{self, Watches};
 use distdb_protocol::client::{Error, Policy};
-use distdb_protocol::identity::ClusterId;
 use distdb_protocol::ops::failure::ErrorCode;
 use distdb_protocol::ops::keys::{Delete, Incr, Selection};
 use distdb_protocol::ops::locks;
@@ -81,8 +79,7 @@ pub struct Client {
     /// The enclosing `with` blocks of a Python program, the outermost first.
     blocks: Vec<Arc<BlockFence>>,
     queue_places: queue::QueuePlaces,
-    /// The cluster that [`Client::remember_cluster`] has found.
-    cluster: Arc<OnceCell<ClusterId>>,
+    cluster: Arc<fence::RememberedCluster>,
 }
 
 impl Client {

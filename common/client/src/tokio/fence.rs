@@ -19,6 +19,14 @@ use crate::tokio::pool::ConnectionPool;
 /// How long to wait for a node to name its cluster, if the client can do without the answer.
 const CLUSTER_WAIT_MAX: Duration = Duration::from_secs(1);
 
+/// The cluster that [`Client::remember_cluster`] has found.
+#[derive(Debug, Default)]
+pub(super) struct RememberedCluster {
+    id: OnceLock<ClusterId>,
+    /// Locked by the task that asks the node for `id`.
+    asking: tokio::sync::Mutex<()>,
+}
+
 /// The lock or the item of a Python `with` block. It fences the writes of every client of its
 /// cluster, until it is lifted.
 #[derive(Debug)]
@@ -56,7 +64,7 @@ impl BlockFence {
             return Ok(true);
         }
         let cluster = fence::cluster_id(&mut writer.fence_driver(deadline)).await?;
-        let remembered = self.owner.cluster.get().copied();
+        let remembered = self.owner.cluster.id.get().copied();
         if remembered == Some(cluster) {
             return Ok(true);
         }
@@ -77,8 +85,14 @@ impl Client {
     /// [`BlockFence`] of this client can then still tell which other clients it concerns.
     #[doc(hidden)]
     pub async fn remember_cluster(&self) {
+        // Of many tasks, only one asks, and the others don't wait for it.
+        let Ok(_asking) = self.cluster.asking.try_lock() else { return };
         let mut driver = self.fence_driver(Deadline::after(CLUSTER_WAIT_MAX));
-        let _ = self.cluster.get_or_try_init(|| fence::cluster_id(&mut driver)).await;
+        if self.cluster.id.get().is_none()
+            && let Ok(cluster) = fence::cluster_id(&mut driver).await
+        {
+            self.cluster.id.get_or_init(|| cluster);
+        }
     }
 
     /// Returns a clone of this client whose writes are also fenced by `fences`.
