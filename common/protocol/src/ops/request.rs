@@ -374,15 +374,15 @@ operations! {
     /// `{"op":"etcd_auth_change","change":{"add_role":{"role":"app"}}}`
     "etcd_auth_change" EtcdAuthChange(AuthChange) -> etcd_auth::AuthChanged: Write needs Admin,
     /// Adds an item at the end of a queue. It is refused while 90% of the quota is in use.
-    /// `{"op":"queue_push","queue":"mail","value":"to alice"}`
+    /// `{"op":"queue_push","queue":"q","value":"to alice"}`
     since 7: "queue_push" QueuePush(QueuePush) -> queue::Pushed: Write needs Queue,
     /// Takes the oldest free item of a queue under a new lease, and counts the try. If no item is
     /// free, the request is a read, so it may overtake its connection's writes.
-    /// `{"op":"queue_take","queue":"mail","ttl_ms":10000}`
+    /// `{"op":"queue_take","queue":"q","ttl_ms":10000}`
     since 7: "queue_take" QueueTake(QueueTake) -> queue::Taken: Write needs Queue,
     /// Records how the work on an item has ended, and revokes its lease. It fails with `lease_lost`
     /// if another worker has taken the item since.
-    /// `{"op":"queue_finish","queue":"mail","item":"1","lease":"1a","revision":9}`
+    /// `{"op":"queue_finish","queue":"q","item":"1","lease":"1a","revision":9}`
     since 7: "queue_finish" QueueFinish(QueueFinish) -> reply::Written: Write needs Queue,
     // The operations below are never in logs or sent to peers.
     /// Begins a backup, and reads its first chunk.
