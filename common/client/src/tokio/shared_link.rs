@@ -76,10 +76,10 @@ impl SharedLink {
                 }
                 None => {
                     let pause = machine.wake_at().map_or(Duration::MAX, |at| at.since(clock.now()));
-                    match timeout_at(Deadline::after(pause).node.into(), self.receive()).await {
-                        Ok(Ok(line)) => machine.on_line(clock.now(), &line)?,
-                        Ok(Err(error)) => machine.on_error(clock.now(), error)?,
-                        Err(_) => machine.on_idle(clock.now())?,
+                    match self.receive_within(pause).await {
+                        Some(Ok(line)) => machine.on_line(clock.now(), &line)?,
+                        Some(Err(error)) => machine.on_error(clock.now(), error)?,
+                        None => machine.on_idle(clock.now())?,
                     }
                 }
             }
@@ -133,6 +133,18 @@ impl SharedLink {
             self.pool.leases.close_if_hung(&sockets[self.at]);
         }
         self.at = (self.at + 1) % sockets.len().max(1);
+    }
+
+    async fn receive_within(&mut self, pause: Duration) -> Option<Result<Vec<u8>, Error>> {
+        if !pause.is_zero() {
+            return timeout_at(Deadline::after(pause).node.into(), self.receive()).await.ok();
+        }
+        // A timer of tokio takes up to a millisecond, even if it is already due.
+        tokio::select! {
+            biased;
+            answer = self.receive() => Some(answer),
+            () = tokio::task::yield_now() => None,
+        }
     }
 
     /// Waits for the answer of the current node, and discards those of other nodes.
