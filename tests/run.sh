@@ -16,8 +16,9 @@ for file in "${@:4}"; do
     if [[ $file == *.py ]]; then python_files+=("python/${file##*/}"); else files+=("$file"); fi
 done
 
-# These have time limits, so they run alone.
-TIMED=(the_worst_clients_ _judged_in_time)
+# These have time limits, so they run alone. The process trees also start a hundred sessions, each
+# of which the scheduler gives as much time as all other tests together.
+TIMED=(the_worst_clients_ _judged_in_time process_trees::)
 # In the background, a shell would make it ignore Ctrl-C.
 TEST=(env '--default-signal=INT,QUIT' cargo test --locked --workspace --no-fail-fast)
 # A runner that skips the two long test binaries. With --exclude, cargo would compile the

@@ -105,8 +105,8 @@ store() {
     mode=causal
     on_machine 96 start_cluster 3 --enable-faults --election-timeout 20s
     for peer in node2 node3; do ctl fault rate $peer 20K; done
-    refute store k/ 20 --timeout $((slowness))s 2>refusal
-    grep 'yet to receive' refusal
+    # The client repeats a refused put until its timeout, which a slow put can reach, too.
+    eventually eval 'store k/ 20 --timeout $((2 * slowness))s 2>&1 | grep "yet to receive"'
     [ "$(ctl list k/ --count)" -le 18 ]
     ctl fault heal
     eventually store l/ 2

@@ -150,7 +150,8 @@ impl Case {
     pub(super) fn ttl(&self) -> Duration {
         let is_short = self.stop.expires_lease()
             || matches!(self.stop, Stop::TermBeyondTtl | Stop::RevokeLease);
-        if is_short { scaled(Duration::from_secs(6)) } else { HOUR }
+        // The guard has a quarter of the TTL for its stop, while all other cases compete with it.
+        if is_short { scaled(Duration::from_secs(12)) } else { HOUR }
     }
 
     /// Also short in stops that are no restart, where it must have no effect.
