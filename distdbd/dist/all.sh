@@ -30,8 +30,8 @@ mkdir -p "$dist"
 find "$dist" -maxdepth 1 \( -name SHA256SUMS -o -name 'distdb*' -not -name "distdb[-_]${version}[-_]*" \) -delete
 for architecture in ${chosen:-amd64 arm64}; do
     static=${STATIC_BIN:-$built/static-$architecture} dynamic=${DYNAMIC_BIN:-$built/dynamic-$architecture}
-    [ -n "${STATIC_BIN:-}" ] || "$here/compile.sh" static "$built" "$static" "$architecture"
-    [ -n "${DYNAMIC_BIN:-}" ] || "$here/compile.sh" dynamic "$built" "$dynamic" "$architecture"
+    [ -n "${STATIC_BIN:-}" ] || GUIDED=1 "$here/compile.sh" static "$built" "$static" "$architecture"
+    [ -n "${DYNAMIC_BIN:-}" ] || GUIDED=1 "$here/compile.sh" dynamic "$built" "$dynamic" "$architecture"
     [ -e "$static/licenses.txt" ] || "$checkout/distdbd/licenses.sh" "$static"
     # The image comes first, because it refuses programs that are not static.
     "$checkout/distdbd/image.sh" "$static" "$dist"

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Builds the optimized programs, and copies them to FOLDER with their licences.
 #   distdbd/dist/compile.sh static|dynamic BUILT FOLDER [ARCH]    BUILT is cargo's target directory
+# With GUIDED=1, distdbd gets profile-guided optimization, if this machine can run and profile it.
 set -euo pipefail
 shopt -s inherit_errexit
 # shellcheck source=distdbd/dist/architectures.bash
@@ -11,6 +12,18 @@ LGPL=/usr/share/common-licenses/LGPL-2.1
 # Left to itself, getrandom looks for its call with dlsym, finds none, and needs /dev/random.
 STATIC_FLAGS="-C target-feature=+crt-static -C strip=symbols --cfg getrandom_backend=\"linux_getrandom\""
 STATIC_FLAGS+=" -C link-arg=$checkout/distdbd/src/static_nss.c -C link-arg=-l:libc.a"
+
+# Prints the path of an llvm-profdata that reads the profiles of this rustc, whose format changes
+# with LLVM's major version. The first candidate is from rustup's component llvm-tools.
+find_profdata() {
+    local major program
+    major=$(rustc -vV | sed -nE 's/^LLVM version: ([0-9]+).*/\1/p')
+    for program in "$(rustc --print target-libdir)/../bin/llvm-profdata" llvm-profdata{,-"$major"}; do
+        [[ $("$program" merge --version 2>/dev/null) != *"LLVM version $major."* ]] ||
+            { command -v "$program" && return; }
+    done
+    echo "distdbd gets no profile-guided optimization, because llvm-profdata $major is missing" >&2
+}
 
 linking=$1 built=$(realpath -m "$2") folder=$(realpath -m "$3")
 select_architecture "${4:-}"
@@ -30,9 +43,12 @@ fi
 # this is the build of `make`.
 target=$triple
 [ "$linking$cross" != dynamic ] || target=
-cargo build --release --locked --target-dir "$built" ${target:+--target "$target"} \
-    -p distdbd -p distdbctl -p distdb-etcd -p distdb-dns
+flags=(--release --locked ${target:+--target "$target"} -p distdbd -p distdbctl -p distdb-etcd -p distdb-dns)
+cargo build --target-dir "$built" "${flags[@]}"
 install -Dt "$folder" "$built/$target/release"/distdb{d,ctl,-etcd,-dns}
+profdata=
+[[ ${GUIDED:-0} != 1 || -n $cross ]] || profdata=$(find_profdata)
+[ -z "$profdata" ] || distdbd/dist/guided.sh "$profdata" "$built" "$target" "$folder" "${flags[@]}"
 install -m 0644 -t "$folder" distdbd/LICENSE-* distdbd/NOTICE
 distdbd/licenses.sh "$folder" "$triple"
 [ "$linking" = static ] || exit 0
