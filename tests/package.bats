@@ -115,6 +115,29 @@ END
     eventually holds web1 services/web/web1 192.0.2.1:80
 }
 
+@test "one refusal gives the package's users their rules, on a member and on an agent" {
+    one_member
+    inside <<'END'
+printf '%s\n' DISTDB_AGENT=true "DISTDB_JOIN=$(distdbctl member invite --agent web)" >/etc/distdb/web1.env
+systemctl enable --now distdbd@web1
+distdbctl --node web1 wait synced
+distdbctl --node node1 put secrets/shop/key classified
+END
+    for node in node1 web1; do
+        as_user="runuser -u www-data -g distdb -- distdbctl --node $node"
+        for command in 'exec secrets/shop/ -- true' 'once nightly --per 1ms -- true' \
+            'register web 192.0.2.1:80 -- true' 'queue push mail hello' 'queue take mail -- true'; do
+            expect 77 inside "$as_user $command"
+            inside "export DISTDB_NODE=node1; $(grep -o 'distdbctl access allow .*' <<<"$stderr")"
+            inside "$as_user $command"
+        done
+        expect 77 inside "$as_user list secrets/db/"
+        expect 77 inside "runuser -u distdb-dns -g distdb -- distdbctl --node $node get secrets/shop/key"
+    done
+    # The daemon's user has the rules of all users on its agent.
+    inside 'runuser -u distdb -- distdbctl --node web1 get secrets/shop/key'
+}
+
 @test "a stopped daemon stays stopped, and a mount of its directory works again after its start" {
     one_member
     allow_gateway node1

@@ -8,4 +8,5 @@ mod command_table;
 mod completion;
 pub(crate) mod dispatch;
 pub(crate) mod help;
+mod needs;
 pub(crate) mod usage_warnings;

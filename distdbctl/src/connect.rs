@@ -8,3 +8,4 @@ pub(crate) mod key_snapshot;
 pub(crate) mod omissions;
 pub(crate) mod outage;
 pub(crate) mod pipeline;
+pub(crate) mod refusal;

@@ -12,6 +12,7 @@ use std::borrow::Cow;
 use std::io::{self, BufWriter, IsTerminal, Stdout, Write};
 
 use distdb_protocol::identity::NodeName;
+use distdb_protocol::ops::failure::ErrorCode;
 use serde::{Deserialize, Serialize};
 
 use crate::error::exit::CliExitCode;
@@ -281,8 +282,14 @@ pub(crate) fn print_error(error: &CliError, is_json: bool, is_quiet: bool) {
         return;
     }
     let acks = error.acks.as_deref().map(acknowledged);
-    let parts = [Some(error.message.clone()), acks, error.hint.clone().map(String::from)];
+    // The hint of a refusal may have several commands, each of which gets its own line.
+    let is_refusal = error.code == CliErrorCode::Node(ErrorCode::Denied);
+    let mut hint = error.hint.iter().flat_map(|hint| hint.split(|c| is_refusal && c == '\n'));
+    let parts = [Some(error.message.clone()), acks, hint.next().map(String::from)];
     print_message(&parts.into_iter().flatten().collect::<Vec<_>>().join("; "));
+    for command in hint {
+        write_line(command);
+    }
 }
 
 /// Lists the nodes that acknowledged a write which got too few acknowledgements.

@@ -21,6 +21,9 @@ pub(crate) mod view;
 
 use std::time::Duration;
 
+use distdb_protocol::access::Right;
+use distdb_protocol::ops::permission::Permission;
+
 /// The interval for polling the lock that makes a rollout's processes restart one at a time.
 /// Polling is necessary because locks, unlike keys, can't be watched.
 pub(crate) const LOCK_POLL: Duration = Duration::from_secs(5);
@@ -40,6 +43,13 @@ pub(crate) const UNITS: &str = "units/";
 /// Returns the key prefix of the rollout `name`: `rollout/NAME/`.
 pub(crate) fn directory(name: &str) -> String {
     format!("{ROLLOUTS}{name}/")
+}
+
+/// Returns the permissions of a process in the rollout `name`, besides those for its variables.
+pub(crate) fn needs(name: &str) -> [Permission; 2] {
+    let directory = directory(name);
+    let turn = Permission::new([Right::Lock], format!("{directory}lock")).in_folder(&directory);
+    [turn, Permission::to_change(directory)]
 }
 
 /// Returns the key of a rollout's record, relative to the rollout's directory. `name` is `good`,

@@ -31,7 +31,7 @@ use std::sync::{Arc, Mutex};
 
 use distdb_input::text::CONVERT_HINT;
 use distdb_protocol::identity::NodeName;
-use distdb_protocol::key::Key;
+use distdb_protocol::key::{Key, check_prefix};
 use distdb_protocol::ops::failure::{ErrorCode, Failure};
 use distdb_protocol::ops::keys::Selection;
 use minijinja::syntax::SyntaxConfig;
@@ -167,6 +167,16 @@ impl JinjaTemplate {
             Some((_, why)) => Err(RenderError::Template(Failure::bad_request(why.clone()).into())),
             None => Ok(()),
         }
+    }
+
+    /// Returns the keys and prefixes that the template spells out, in any of its branches.
+    pub(crate) fn literal_selections(&self) -> Vec<Selection> {
+        let arguments = self.literals.arguments.iter();
+        let prefixes = arguments
+            .filter(|argument| argument.position == 0 && argument.callee == "keys")
+            .filter(|argument| check_prefix(&argument.text).is_ok())
+            .map(|argument| Selection::Prefix(argument.text.clone()));
+        self.literal_keys().map(Selection::Key).chain(prefixes).collect()
     }
 
     fn literal_keys(&self) -> impl Iterator<Item = Key> {

@@ -19,7 +19,7 @@ pub(crate) mod served_stream;
 pub(crate) mod socket;
 mod transport;
 pub(crate) mod tunnel_stream;
-mod user_lookup;
+pub(crate) mod user_lookup;
 
 use std::io::{self, Write};
 use std::sync::Arc;

@@ -50,7 +50,7 @@ sends_at_most() {
         'revert --prefix app/ 2' 'apply app.yaml --prefix app/ --prune'; do
         read -ra words <<<"$command"
         expect 77 ctl --node web1 "${words[@]}"
-        [[ -z $output && $stderr == *'whole prefix "app/"'*'access allow role:web read app/' ]]
+        [[ -z $output && $stderr == *'whole prefix "app/"'*'access allow role:web/'*' read'*' app/' ]]
     done
     [ "$(ctl get app/web/port)" = 80 ]
 }
@@ -64,7 +64,7 @@ sends_at_most() {
     expect 0 ctl --node web1 history --prefix app/
     [[ $stderr == *'only a part of the prefix "app/"'* ]]
     expect 0 ctl --node web1 call list '{"prefix":"app/"}'
-    [ "$(jq -c .header.omitted <<<"$output")" = '{"forbidden":true,"who":"role:web"}' ]
+    [[ $(jq -c .header.omitted <<<"$output") = '{"forbidden":true,"who":"role:web/'*'"}' ]]
 }
 
 @test "render notices without a write that a part of its second prefix is forbidden" {

@@ -42,12 +42,14 @@ give_socket_to_group() {
 }
 
 start_service() {
-    local settings command user as_user=()
+    local settings command user group as_user=()
     mapfile -t settings < <(unit_setting "$1" Environment)
     mapfile -t command < <(unit_setting "$1" ExecStart | xargs printf '%s\n')
     user=$(unit_setting "$1" User)
     if [ -n "$user" ] && can_switch_users; then
-        as_user=(setpriv --reuid "${ACCOUNT_IDS[$user]}" --regid "${ACCOUNT_IDS[$user]}" --clear-groups)
+        group=$(unit_setting "$1" SupplementaryGroups)
+        as_user=(setpriv --reuid "${ACCOUNT_IDS[$user]}" --regid "${ACCOUNT_IDS[$user]}"
+            --groups "${ACCOUNT_IDS[${group:-$user}]}")
     fi
     env "${settings[@]}" "${as_user[@]}" "${command[@]}" </dev/null >>"$DESTDIR/$1.log" 2>&1 &
     echo $! >"$DESTDIR/$1.pid"
@@ -58,6 +60,16 @@ start_service() {
 can_switch_users() {
     setpriv --reuid 61000 --regid 61000 --clear-groups \
         test -x "$bin/distdbctl" -a -x "$EXAMPLE" 2>/dev/null
+}
+
+# allow_by_uid role:ROLE/USER: repeats that user's rules for its uid, which has no name here.
+allow_by_uid() {
+    local rights prefix
+    distdbctl access list -o json |
+        jq -r --arg who "$1" 'select(.who == $who) | "\(.rights | join(",")) \(.prefix)"' |
+        while read -r rights prefix; do
+            distdbctl access allow "${1%/*}/${ACCOUNT_IDS[${1#*/}]}" "$rights" "$prefix" >/dev/null
+        done
 }
 
 # runuser -u USER [-g GROUP] -- COMMAND...

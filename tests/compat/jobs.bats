@@ -4,6 +4,7 @@
 load ../bats/common
 load ../bats/locks
 load ../bats/jobs
+load ../bats/agents
 
 released=$DISTDB_RELEASED_BIN
 old=$released/distdbctl
@@ -98,4 +99,18 @@ finalize() {
     expect 9 "$new" queue take jobs --retry-after 1h -- sh -c 'exit 9'
     expect 1 "$old" queue take jobs -n -- true
     [ "$("$old" queue list jobs | cut -f 4)" = a ]
+}
+
+@test "an agent gets its users' rules only if it runs this tree" {
+    ctl put shared 1
+    ctl put own 1
+    ctl access allow role:web read shared
+    bin=$released start_agent old --join "$(invite node1 --agent web)"
+    start_agent new --join "$(invite node1 --agent web)"
+    for agent in old new; do holds $agent shared 1; done
+    finalize
+    ctl access allow "role:web/$UID" read own
+    eventually holds new own 1
+    eventually holds old shared 1
+    expect 77 ctl --node old get own
 }

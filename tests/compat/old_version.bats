@@ -69,7 +69,7 @@ release_still_runs_it() {
     is_at_version node1 6
     grep 'grants admin' node1.log
     start_node copy --restore saved --socket-group 70000
-    eventually has_rules copy '@70000 admin @distdb admin'
+    eventually has_rules copy '@70000 admin @distdb admin distdb-dns read services/'
     bin=$released restart_both
     eventually has_rules node2 '@70000 admin @70002 admin'
 }

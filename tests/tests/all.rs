@@ -6,6 +6,7 @@ mod client_follow;
 mod client_jobs;
 mod client_library;
 mod client_omissions;
+mod client_permissions;
 mod client_raw;
 mod cluster_btrfs;
 mod cluster_causal;

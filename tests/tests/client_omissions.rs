@@ -85,7 +85,8 @@ fn losing_a_part_ends_a_watch_and_shrinks_a_follower() -> TestResult {
 fn assert_refused<T>(outcome: Result<T, Error>) {
     let error = outcome.err().expect("it is refused");
     assert_eq!(error.code(), Some(ErrorCode::Denied));
-    assert!(error.to_string().ends_with("access allow role:web read app/"), "{error}");
+    let text = error.to_string();
+    assert!(text.contains("access allow role:web/") && text.ends_with(" read app/"), "{error}");
 }
 
 fn is_partial(omitted: Option<&Omitted>) -> bool {
@@ -93,14 +94,14 @@ fn is_partial(omitted: Option<&Omitted>) -> bool {
 }
 
 /// A member with the keys `app/db/password` and `app/web/port`, and an agent with the role `web`.
-struct AgentCluster {
+pub(crate) struct AgentCluster {
     cluster: LocalCluster,
     agent: Child,
     dir: tempfile::TempDir,
 }
 
 impl AgentCluster {
-    fn start(readable: &[&str]) -> TestResult<Self> {
+    pub(crate) fn start(readable: &[&str]) -> TestResult<Self> {
         let cluster = LocalCluster::start(1, Mode::Raft);
         ctl(cluster.socket(0), &["put", "app/db/password", "secret"])?;
         ctl(cluster.socket(0), &["put", "app/web/port", "80"])?;
@@ -122,11 +123,11 @@ impl AgentCluster {
         self.dir.path().join("run/web1/control.sock")
     }
 
-    fn config(&self) -> Config {
+    pub(crate) fn config(&self) -> Config {
         Config::from(self.socket()).timeout(LONG)
     }
 
-    fn ctl(&self, words: &[&str]) -> TestResult<String> {
+    pub(crate) fn ctl(&self, words: &[&str]) -> TestResult<String> {
         ctl(self.cluster.socket(0), words)
     }
 }

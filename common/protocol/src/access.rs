@@ -5,10 +5,13 @@
 //! [`STRICT_VERSION`] may every local user do everything, until a rule names one.
 //!
 //! A rule may also name a role, which applies to the clients of agents. A role has only the
-//! permissions that its rules grant. Rules for roles have no effect on local users.
+//! permissions that its rules grant. Rules for roles have no effect on local users. A rule for
+//! `role:ROLE/USER` applies only to that Unix user on the role's agents, and to root and the
+//! daemon's user there.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::ops::Bound;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -21,6 +24,14 @@ use crate::sizes::{CONTENTS_BYTES_MAX, KEY_BYTES_MAX};
 /// gateway opens its port only if it authenticates its clients.
 #[doc(hidden)]
 pub const STRICT_VERSION: u32 = 6;
+
+/// The cluster version from which the members tell the users of an agent apart.
+#[doc(hidden)]
+pub const AGENT_USERS_VERSION: u32 = 7;
+
+/// The group of the package's socket. Before [`STRICT_VERSION`], it needed no rule.
+#[doc(hidden)]
+pub const PACKAGED_GROUP: &str = "@distdb";
 
 /// The id of the `wait` for `stopping` of a gateway that would close its port at
 /// [`STRICT_VERSION`]. By this id, a node finds such a gateway before it raises an older version.
@@ -40,6 +51,12 @@ const _: () = assert!(RULES_MAX * 2 * (WHO_BYTES_MAX + KEY_BYTES_MAX + 64) < CON
 /// a Unix user name, because those contain no colon.
 #[doc(hidden)]
 pub const ROLE: &str = "role:";
+
+/// Splits `role:web/shop` into `role:web` and `shop`. Returns `None` for any other kind of name.
+#[doc(hidden)]
+pub fn split_agent_user(who: &str) -> Option<(&str, &str)> {
+    if who.starts_with(ROLE) { who.split_once('/') } else { None }
+}
 
 /// Returns whether `text` is a valid subject of an access rule, such as a user name or `@group`.
 pub fn is_who(text: &str) -> bool {
@@ -103,6 +120,30 @@ impl Actor {
         self.parts().map_or("", |(_, user, _)| user)
     }
 
+    /// Returns the role of a user on an agent, and otherwise the user's name.
+    #[doc(hidden)]
+    pub fn user_or_role(&self) -> &str {
+        split_agent_user(self.user()).map_or(self.user(), |(role, _)| role)
+    }
+
+    /// Returns a copy in which a user on an agent is known only by its role.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn as_role(&self) -> Self {
+        let role = split_agent_user(self.user()).and_then(|(role, _)| self.renamed(role));
+        role.unwrap_or_else(|| self.clone())
+    }
+
+    /// Returns whether this user may use a lease of `owner`. The users of a role share the role's
+    /// leases, and root on an agent also has those of each user of its role.
+    #[doc(hidden)]
+    pub fn may_use_lease_of(&self, owner: &str) -> bool {
+        let Some((uid, user, _)) = self.parts() else { return owner.is_empty() };
+        let Some((role, _)) = split_agent_user(user) else { return user == owner };
+        let is_of_same_role = split_agent_user(owner).is_some_and(|(other, _)| other == role);
+        owner == user || owner == role || uid == 0 && is_of_same_role
+    }
+
     /// Returns the length in bytes of the text `UID USER@NODE`.
     pub fn bytes(&self) -> usize {
         self.0.len()
@@ -114,7 +155,8 @@ impl Actor {
 pub struct User {
     pub actor: Actor,
     /// Every name by which an access rule can refer to this user: the user name, the uid, and
-    /// `@name` and `@gid` for each of the user's groups.
+    /// `@name` and `@gid` for each of the user's groups. For a client of an agent, see
+    /// [`Self::of_agent_user`].
     pub names: Vec<String>,
     /// Whether this is root or the daemon's own user. Access rules don't restrict these two,
     /// because they could read the daemon's files anyway.
@@ -122,6 +164,40 @@ pub struct User {
 }
 
 impl User {
+    /// Returns a client of an agent that has only the rules of its role. `actor` names that role.
+    #[doc(hidden)]
+    pub fn of_role(actor: Actor) -> Self {
+        Self { names: vec![actor.user().to_owned()], actor, is_privileged: false }
+    }
+
+    /// Returns the Unix user `name` on `agent`. Its names are `role:ROLE/NAME`, `role:ROLE/UID` and
+    /// `role:ROLE`. If it `is_privileged` on the agent, a last name, `role:ROLE/`, stands for all
+    /// users of the role.
+    #[doc(hidden)]
+    pub fn of_agent_user(
+        role: &str,
+        agent: &NodeName,
+        uid: u32,
+        name: &str,
+        is_privileged: bool,
+    ) -> Self {
+        let by_uid = format!("{ROLE}{role}/{uid}");
+        let by_name = Some(format!("{ROLE}{role}/{name}"))
+            .filter(|who| is_who(who) && is_who(name) && !name.contains('/'))
+            .unwrap_or_else(|| by_uid.clone());
+        let actor = Actor::new(uid, &by_name, agent);
+        let mut names = vec![by_name, by_uid, format!("{ROLE}{role}")];
+        names.dedup();
+        names.extend(is_privileged.then(|| format!("{ROLE}{role}/")));
+        Self { actor, names, is_privileged: false }
+    }
+
+    /// Returns `role:ROLE/` if this user has the rules of all users of that role.
+    fn all_users_of_role(&self) -> Option<&str> {
+        let last = self.names.last()?;
+        (last.ends_with('/') && last.starts_with(ROLE)).then_some(last)
+    }
+
     /// Returns the name by which a new access rule should refer to this user.
     #[doc(hidden)]
     pub fn name(&self) -> &str {
@@ -140,7 +216,7 @@ impl User {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccessRule {
     /// Whom the access rule applies to: a user (name or uid), a group (`@name` or `@gid`), or the
-    /// agents with a role (`role:NAME`).
+    /// agents with a role (`role:NAME`), or a user on those agents (`role:NAME/USER`).
     pub who: String,
     pub rights: Vec<Right>,
     /// The key prefix that the rule covers; empty for all keys.
@@ -306,11 +382,34 @@ impl Rules {
     pub fn giving<'a>(&'a self, user: &'a User, right: Right) -> impl Iterator<Item = Scope<'a>> {
         let of = move |table: &'a Table, is_folder| {
             let own = user.names.iter().filter_map(|name| table.get_key_value(name));
-            own.flat_map(move |rules| scopes(rules, is_folder))
+            let of_other_users = user.all_users_of_role().into_iter().flat_map(move |start| {
+                let from = table.range::<str, _>((Bound::Included(start), Bound::Unbounded));
+                from.take_while(move |(who, _)| who.starts_with(start))
+            });
+            own.chain(of_other_users).flat_map(move |rules| scopes(rules, is_folder))
         };
         let all = of(&self.prefixes, false).chain(of(&self.folders, true));
         all.filter(move |(_, rights)| rights.contains(&right) || rights.contains(&Right::Admin))
             .map(|(scope, _)| scope)
+    }
+
+    /// Returns the owner of a lease that `actor` creates. A user on an agent owns it only if a rule
+    /// names that user. Otherwise its role does, so that the role's other users can go on using it.
+    #[doc(hidden)]
+    pub fn lease_owner(&self, actor: &Actor) -> Actor {
+        let Some((uid, user, _)) = actor.parts() else { return actor.clone() };
+        let Some((role, _)) = split_agent_user(user) else { return actor.clone() };
+        if self.names(user) || self.names(&format!("{role}/{uid}")) {
+            actor.clone()
+        } else {
+            actor.as_role()
+        }
+    }
+
+    /// Returns whether any rule is for `who`.
+    #[doc(hidden)]
+    pub fn names(&self, who: &str) -> bool {
+        self.prefixes.contains_key(who) || self.folders.contains_key(who)
     }
 
     /// Returns whether `user` is subject to access checks. Root, the daemon's own user and users

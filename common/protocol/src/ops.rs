@@ -56,6 +56,7 @@ pub mod needs;
 pub mod number;
 pub mod omitted;
 mod open_enum;
+pub mod permission;
 pub mod placement;
 pub mod put_many;
 pub mod queue;

@@ -6,20 +6,23 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use distdb_protocol::access::{AccessRule, Coverage, Right, Rules, User, Visible};
+use distdb_protocol::access::{
+    AGENT_USERS_VERSION, AccessRule, Coverage, Right, Rules, User, Visible,
+};
 use distdb_protocol::modes::Mode;
 use distdb_protocol::ops::access::{Inquiry, Verdict};
 use distdb_protocol::ops::admin::Purpose;
 use distdb_protocol::ops::cluster::{Explain, Fact};
 use distdb_protocol::ops::condition::Condition;
 use distdb_protocol::ops::failure::{ErrorCode, Failure};
-use distdb_protocol::ops::needs::{ANY_PREFIX, Limited, Need};
+use distdb_protocol::ops::needs::{Limited, Need};
 use distdb_protocol::ops::reply::{Lease, Reply};
 use distdb_protocol::ops::request::{Call, Request};
 use distdb_protocol::ops::watching::{Events, WatchEvent, WatchLine};
 use distdb_protocol::time::Time;
 use distdb_store::kv::outcome::{Distrust, Refused};
 
+use crate::consensus::Raft;
 use crate::modes::raft::{RaftMode, refused};
 use crate::node::{HostFacts, Node};
 use crate::step::{Answer, Delegated, Effects, RequestId};
@@ -78,6 +81,18 @@ impl OpenReadAccessTracker {
 }
 
 impl Node {
+    /// Makes a user on an agent act as its role alone, until the cluster has reached the version
+    /// whose members all tell these users apart. Call this before anything else looks at the user.
+    pub fn settle_user(&self, call: &mut Call) {
+        let version = self.raft().map_or(0, Raft::applied_version);
+        if version < AGENT_USERS_VERSION
+            && let Some(user) =
+                call.user.as_mut().filter(|user| user.is_role() && user.names.len() > 1)
+        {
+            *user = Arc::new(User::of_role(user.actor.as_role()));
+        }
+    }
+
     /// Checks that the access rules allow `call`, and restricts it to the keys that its user may
     /// see.
     ///
@@ -99,12 +114,15 @@ impl Node {
         // Refuse the request if this node has not yet learned the access rules (`known` is an
         // error). Requests that need no permission are exempt. So is `wait`, whose answer is
         // checked against the rules when it is sent.
-        if call.request.need() != Need::Nothing && !matches!(call.request, Request::Wait(_)) {
+        let is_exempt =
+            call.request.need() == Need::Nothing || matches!(call.request, Request::Wait(_));
+        if !is_exempt || !call.needs.is_empty() {
             known?;
         }
         let rules = self.raft_mode.as_ref().map(|raft_mode| &*raft_mode.state().rules);
         if let Some(rules) = rules.filter(|rules| rules.limit(user)) {
             let limited = Limited { rules, user };
+            limited.check_needs(&call.needs)?;
             let visible = limited.check(&call.request)?;
             call.request.show_only(visible);
             self.check_lease_contents(limited, call.request.unwrapped())?;
@@ -114,11 +132,7 @@ impl Node {
             if call.request.need() == Need::Parts && rules.giving(user, Right::Write).count() == 0 {
                 call.tag = None;
                 if call.once.is_some() {
-                    return Err(limited.lacks(
-                        "write, which `once` requires",
-                        Right::Write,
-                        ANY_PREFIX,
-                    ));
+                    return Err(limited.lacks_any("write, which `once` requires"));
                 }
             }
         }
@@ -134,7 +148,7 @@ impl Node {
         let Limited { rules, user } = limited;
         let own = |id| {
             let lease = self.raft_mode.as_ref()?.state().leases.get(id)?;
-            (lease.owner.as_ref()?.user() == user.actor.user()).then_some(lease)
+            user.actor.may_use_lease_of(lease.owner.as_ref()?.user()).then_some(lease)
         };
         // The user needs access to every key of the lease, not only to those on the requested page.
         // Otherwise the user could try many page starts, and infer the names of forbidden keys from
@@ -155,7 +169,7 @@ impl Node {
             && !rules.giving(user, Right::Lock).any(|scope| lease.has_claim_in(scope))
         {
             let what = "write or lock for anything that the lease holds";
-            return Err(limited.lacks(what, "write,lock", ANY_PREFIX));
+            return Err(limited.lacks_any(what));
         }
         Ok(())
     }
@@ -172,10 +186,10 @@ impl Node {
         let asked =
             asked.filter(|(purpose, _)| args.purpose.is_none_or(|wanted| wanted == *purpose));
         let denied = asked.filter(|(_, right)| !rules.give(user, *right, key.as_str()));
-        let denied = denied.map(|(_, right)| right.to_string());
-        let denied = denied.reduce(|first, second| format!("{first} and {second}"))?;
-        let Failure { message, hint, .. } =
-            Limited { rules, user }.lacks(&denied, denied.replace(" and ", ","), key.as_str());
+        let denied = Vec::from_iter(denied.map(|(_, right)| (right, key.as_str())));
+        let rights = denied.iter().map(|(right, _)| right.to_string());
+        let what = rights.reduce(|first, second| format!("{first} and {second}"))?;
+        let Failure { message, hint, .. } = Limited { rules, user }.lacks(&what, denied);
         let verdict = format!("access to {key} is denied: {message}");
         let mut facts = self.explain(now, args, host).facts;
         facts.insert(0, Fact { what: "access".to_owned(), is: message, ok: false });
@@ -363,9 +377,13 @@ impl AccessCheckedRead {
         visible: Visible,
         reply: &mut Reply,
     ) -> Result<(), Failure> {
-        let is_own = |lease: &Lease| lease.owner.as_deref() == Some(self.user.actor.user());
+        let is_own = |lease: &Lease| {
+            lease.owner.as_deref().is_some_and(|owner| self.user.actor.may_use_lease_of(owner))
+        };
         if let Reply::Leases(page) = reply {
-            page.leases.retain(is_own);
+            if !matches!(self.request.unwrapped(), Request::LeaseList(list) if list.all) {
+                page.leases.retain(is_own);
+            }
         } else if let Reply::Lease(lease) = reply {
             if !is_own(lease) {
                 return Err(refused(Refused::Trust(Distrust::NotOwner)));

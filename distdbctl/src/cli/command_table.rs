@@ -271,7 +271,7 @@ impl Command {
                 Ok(lease::grant(ttl, id).once(once))
             }
             Self::Lease(LeaseCommand::Show { id, binary }) => Ok(lease::show(id, binary)),
-            Self::Lease(LeaseCommand::List) => Ok(lease::list()),
+            Self::Lease(LeaseCommand::List { all }) => Ok(lease::list(all)),
             Self::Lease(LeaseCommand::Renew { id }) => Ok(lease::renew(id)),
             Self::Lease(LeaseCommand::Revoke { id, once, if_exists }) => {
                 Ok(lease::revoke(id).once(once).if_exists(if_exists))

@@ -4,7 +4,8 @@ use distdb_protocol::ops::failure::{ErrorCode, Reason};
 
 use crate::cli::args::CliArgs;
 use crate::cli::command_table::Command;
-use crate::cli::{batch, completion, help};
+use crate::cli::{batch, completion, help, needs};
+use crate::cmd::cluster::access::{self, AccessCommand};
 use crate::cmd::cluster::debug_bundle::{self, DebugCommand};
 use crate::cmd::cluster::member::flags::MemberCommand;
 use crate::cmd::cluster::member::{self, agents, credentials, placement};
@@ -16,8 +17,10 @@ use crate::cmd::data::{add_remove, call, conflicts, delete, export, import, list
 use crate::cmd::jobs::{elect, exec, leader, lock, once, queue, register, render, rollout};
 use crate::cmd::{bench, check, top, trace};
 use crate::connect::client::CliNodeClient;
+use crate::connect::refusal;
 use crate::error::exit::CliExitCode;
 use crate::error::{CliError, CliErrorCode};
+use crate::flags::GlobalFlags;
 use crate::output::CliOutputStreams;
 
 /// Whether the command typically runs unattended, like `lock` or `backup --follow`. Such a command
@@ -41,14 +44,24 @@ pub(crate) fn is_service(args: &CliArgs) -> bool {
 }
 
 /// Runs the parsed command until it ends, and returns its exit code.
-#[expect(clippy::wildcard_enum_match_arm, reason = "the others are one request and one answer")]
 pub(crate) fn run(args: CliArgs, output: &mut CliOutputStreams) -> Result<CliExitCode, CliError> {
-    let globals = &args.globals;
-    let client = || CliNodeClient::new(globals);
-    if args.command.is_binary() {
+    let CliArgs { globals, command, .. } = args;
+    if command.is_binary() {
         output.escape_controls();
     }
-    match args.command {
+    let needs = needs::of(&command);
+    run_command(&globals, command, output)
+        .map_err(|error| refusal::with_whole_hint(&globals, error, || needs))
+}
+
+#[expect(clippy::wildcard_enum_match_arm, reason = "the others are one request and one answer")]
+fn run_command(
+    globals: &GlobalFlags,
+    command: Command,
+    output: &mut CliOutputStreams,
+) -> Result<CliExitCode, CliError> {
+    let client = || CliNodeClient::new(globals);
+    match command {
         Command::Delete(delete) => delete::delete_any(&mut client()?, delete, output),
         Command::List(list) => list::list_any(globals, &list, output),
         Command::Add(add) => add_remove::all(&mut client()?, add_remove::add(&add)?, output),
@@ -65,7 +78,7 @@ pub(crate) fn run(args: CliArgs, output: &mut CliOutputStreams) -> Result<CliExi
         Command::Lease(LeaseCommand::Show { id, binary }) => {
             lease::show_all(&mut client()?, id, binary, output)
         }
-        Command::Lease(LeaseCommand::List) => lease::list_all(&mut client()?, output),
+        Command::Lease(LeaseCommand::List { all }) => lease::list_all(&mut client()?, all, output),
         Command::Lease(LeaseCommand::Keep { id }) => lease::keep(&mut client()?, id),
         Command::Backup(backup) => backup::run(globals, &backup, output),
         Command::Export(export) => export::export(&mut client()?, &export, output),
@@ -100,6 +113,7 @@ pub(crate) fn run(args: CliArgs, output: &mut CliOutputStreams) -> Result<CliExi
             member::prune(&mut client()?, down_for, dry_run, output)
         }
         Command::Member(MemberCommand::Agents) => agents::list(&mut client()?, output),
+        Command::Access(AccessCommand::Allow(args)) => access::allow(&mut client()?, &args, output),
         Command::Debug(DebugCommand::Bundle { file, keys }) => {
             debug_bundle::bundle(globals, &file, keys, output)
         }

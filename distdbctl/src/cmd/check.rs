@@ -39,11 +39,7 @@ pub(crate) fn check(
     check: &CheckCommand,
     output: &mut CliOutputStreams,
 ) -> Result<CliExitCode, CliError> {
-    let (CheckCommand::Linearizable { load, .. }
-    | CheckCommand::Causal { load }
-    | CheckCommand::Converge { load }
-    | CheckCommand::Watch { load }) = check;
-    let run = CheckRun::new(globals, load, nodes::find(globals, output)?)?;
+    let run = CheckRun::new(globals, check.load(), nodes::find(globals, output)?)?;
     let (name, findings) = match check {
         CheckCommand::Linearizable { freshness, .. } => {
             ("linearizable", linearizable::check(&run, freshness.read())?)

@@ -15,6 +15,7 @@ use distdb_protocol::ops::failure::{Applied, ErrorCode, Failure};
 use distdb_protocol::ops::fenced::{FencedTransaction, KeyCount};
 use distdb_protocol::ops::keys::{Diff, Get, Moment, Range};
 use distdb_protocol::ops::omitted::Omitted;
+use distdb_protocol::ops::permission::Permission;
 use distdb_protocol::ops::reply::{self, Difference, Item, List};
 use distdb_protocol::ops::request::{Call, Request};
 use distdb_protocol::ops::scan::{DeleteRange, Page, Scan};
@@ -47,6 +48,11 @@ const LIST_SHARE: u64 = 8;
 /// The bytes to reserve in a request line for two fields that the client adds when it sends it: the
 /// timeout and the idempotency id.
 const CALL_ENVELOPE_BYTES: usize = 160;
+
+/// Returns all permissions for bringing a key, or the keys with a prefix, into a wanted state.
+pub(crate) fn needs(keys: String, is_dry_run: bool) -> Vec<Permission> {
+    vec![if is_dry_run { Permission::to_read(keys) } else { Permission::to_change(keys) }]
+}
 
 /// The current or wanted contents of a key: its value and its lease.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -28,6 +28,7 @@ use distdb_protocol::client::retry::Awaits;
 use distdb_protocol::client::session::{Seen, concerns};
 use distdb_protocol::client::{Error, Machine, Patience, Policy};
 use distdb_protocol::ops::failure::Applied;
+use distdb_protocol::ops::permission::Permission;
 use distdb_protocol::ops::reply::{Header, ReplyLine};
 use distdb_protocol::ops::request::{Call, OnceId, Request, RequestTag};
 use distdb_protocol::ops::status::Hello;
@@ -62,6 +63,8 @@ pub(crate) struct CliNodeClient {
     link: Link<NodeConnector>,
     session: Option<SessionFile>,
     fences: WriteFences,
+    /// The permissions that the next request asks the node to check, too.
+    needs: Vec<Permission>,
 }
 
 impl CliNodeClient {
@@ -107,7 +110,8 @@ impl CliNodeClient {
     pub(crate) fn another(&self) -> Self {
         let globals = Arc::clone(&self.globals);
         let session = self.session.clone();
-        Self { globals, link: self.link.another(), session, fences: self.fences.clone() }
+        let fences = self.fences.clone();
+        Self { globals, link: self.link.another(), session, fences, needs: Vec::new() }
     }
 
     fn of(globals: GlobalFlags, purpose: ClientPurpose, sockets: Vec<PathBuf>) -> Self {
@@ -120,7 +124,13 @@ impl CliNodeClient {
             guards_writes: purpose == ClientPurpose::Command,
         };
         let link = Link::new(route, sockets, policy);
-        Self { globals, link, session: None, fences: WriteFences::inherited() }
+        Self { globals, link, session: None, fences: WriteFences::inherited(), needs: Vec::new() }
+    }
+
+    /// Makes [`Self::call`] and its like fail unless the user has all of `needs`. They are sent
+    /// with each request until one has succeeded.
+    pub(crate) fn declare_needs(&mut self, needs: Vec<Permission>) {
+        self.needs = needs;
     }
 
     pub(crate) fn has_session(&self) -> bool {
@@ -190,17 +200,16 @@ impl CliNodeClient {
         request: &Request,
         once: Option<&OnceId>,
     ) -> Result<Vec<u8>, CliError> {
-        self.call_with_id(request, once, None)
+        let call = Call { once: once.cloned(), ..Call::new(request.clone()) };
+        let line = self.call_in_session(call.needing(self.needs.clone()))?;
+        self.needs.clear();
+        Ok(line)
     }
 
-    /// Like [`Self::call_raw`]. If `tag` is given, all attempts use that request id.
-    pub(crate) fn call_with_id(
-        &mut self,
-        request: &Request,
-        once: Option<&OnceId>,
-        tag: Option<RequestTag>,
-    ) -> Result<Vec<u8>, CliError> {
-        let mut call = Call { once: once.cloned(), tag, ..Call::new(request.clone()) };
+    /// Like [`Self::call_raw`], for a whole call. If it has a request id, all attempts use that.
+    pub(crate) fn call_in_session(&mut self, mut call: Call) -> Result<Vec<u8>, CliError> {
+        let may_change = call.request.may_change();
+        let names_time = clock_warning::names_time(&call.request);
         let session = if concerns(&mut call.request) { self.session()? } else { None };
         if let Some((_, seen)) = &session {
             seen.tell(&mut call.request);
@@ -211,9 +220,9 @@ impl CliNodeClient {
             let seen = outcome.as_ref().map_or_else(Seen::by, |line| Seen::of(line));
             let seen = seen.map_err(CliError::from);
             let noted = seen.and_then(|seen| file.add(&seen.with_cluster_of(&before)));
-            noted.map_err(|error| session_update_error(error, request))?;
+            noted.map_err(|error| session_update_error(error, may_change))?;
         }
-        if clock_warning::names_time(request) {
+        if names_time {
             clock_warning::warn_once(self);
         }
         Ok(outcome?)
@@ -248,7 +257,16 @@ impl CliNodeClient {
         request: &Request,
         deadline: Deadline,
     ) -> Result<ReplyLine<R>, CliError> {
-        Ok(self.link.run(self.link.attempts(Call::new(request.clone()), deadline))?.0)
+        self.send_until(Call::new(request.clone()), deadline)
+    }
+
+    /// Like [`Self::call_until`], for a whole call.
+    pub(crate) fn send_until<R: DeserializeOwned>(
+        &mut self,
+        call: Call,
+        deadline: Deadline,
+    ) -> Result<ReplyLine<R>, CliError> {
+        Ok(self.link.run(self.link.attempts(call, deadline))?.0)
     }
 
     pub(crate) fn next_request_id(&self) -> RequestTag {
@@ -415,8 +433,8 @@ pub(crate) fn call_each<R: DeserializeOwned>(
 }
 
 /// Builds the error for a request that was answered, but whose session file could not be updated.
-fn session_update_error(error: CliError, request: &Request) -> CliError {
+fn session_update_error(error: CliError, may_change: bool) -> CliError {
     let message = format!("the node answered, but {error}");
-    let applied = request.may_change().then_some(Applied::Yes);
+    let applied = may_change.then_some(Applied::Yes);
     CliError { message, applied, ..error }
 }

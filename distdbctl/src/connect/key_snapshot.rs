@@ -55,6 +55,8 @@ pub(crate) struct LazyKeyValueSnapshot {
     /// if a stale read returns older data, so that values never go back in time.
     earlier: Arc<KeyCopy>,
     prefetcher: KeyPrefetcher,
+    /// The last key or prefix that could not be read.
+    unread: Option<Selection>,
 }
 
 impl LazyKeyValueSnapshot {
@@ -71,6 +73,7 @@ impl LazyKeyValueSnapshot {
             current: Arc::default(),
             earlier: Arc::default(),
             prefetcher: KeyPrefetcher::default(),
+            unread: None,
         }
     }
 
@@ -148,7 +151,8 @@ impl LazyKeyValueSnapshot {
             self.read.selections.insert(selection.clone());
             return Ok(());
         }
-        for (key, value) in self.values_of(selection)? {
+        let values = self.values_of(selection);
+        for (key, value) in values.inspect_err(|_| self.unread = Some(selection.clone()))? {
             self.read.values.entry(key).or_insert(value);
         }
         self.read.selections.insert(selection.clone());
@@ -157,6 +161,11 @@ impl LazyKeyValueSnapshot {
             self.prefetcher.fetch(&mut self.client, self.read.revision, is_needed);
         }
         Ok(())
+    }
+
+    /// Returns the last key or prefix for which [`Self::read`] has failed.
+    pub(crate) fn unread(&self) -> Option<&Selection> {
+        self.unread.as_ref()
     }
 
     /// Returns the client that the snapshot reads with.

@@ -4,23 +4,20 @@ use std::array;
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStringExt;
-use std::time::Duration;
 
 use distdb_protocol::identity::ClusterId;
 use distdb_protocol::key::Key;
 use distdb_protocol::ops::compare::{Compare, Relation, Target};
-use distdb_protocol::ops::failure::ErrorCode;
 use distdb_protocol::ops::keys::{Get, Moment, Range, Selection};
-use distdb_protocol::ops::locks::{Claimant, Leader, Unlock};
+use distdb_protocol::ops::locks::Leader;
 use distdb_protocol::ops::reply::{self, Holder, List, TxnDone};
 use distdb_protocol::ops::request::Request;
 use distdb_protocol::ops::status::Hello;
 use distdb_protocol::ops::txn::Txn;
-use serde::de::IgnoredAny;
 
-use crate::connect::client::{CliNodeClient, Deadline};
+use crate::connect::client::CliNodeClient;
 use crate::connect::key_snapshot::LazyKeyValueSnapshot;
-use crate::error::{CliError, CliErrorCode};
+use crate::error::CliError;
 use crate::flags::arguments;
 use crate::flags::job_flags::FirstReadFlags;
 use crate::formats::env_variables::EnvNamingFlags;
@@ -32,10 +29,6 @@ use crate::rollout::records::{
 };
 use crate::rollout::source::{LockStatus, RolloutSource};
 use crate::rollout::{self, UNITS};
-
-/// The timeout of the test requests that check the user's permissions for a rollout. It can be
-/// short, because a node denies a forbidden request at once, even without a majority.
-const REFUSAL_MAX: Duration = Duration::from_secs(1);
 
 pub(crate) struct RolloutStore {
     /// The prefix of the rollout's own keys: `rollout/NAME/`.
@@ -90,20 +83,6 @@ impl RolloutStore {
             selections.push(Selection::Key(self.key(&self.record_name(name, true))?));
         }
         Ok(selections)
-    }
-
-    /// Fails if the user may not take the rollout's lock or write its records. The test requests
-    /// change nothing.
-    pub(crate) fn check_permissions(&mut self) -> Result<(), CliError> {
-        let unlock = Request::Unlock(Unlock { name: self.key("lock")?, by: Claimant::Token(0) });
-        let otherwise = vec![Request::delete(Selection::Key(self.key("trying")?))];
-        let mut client = self.client().another();
-        let deadline = Deadline::after(REFUSAL_MAX);
-        [unlock, Request::Txn(Txn { otherwise, ..Txn::new() })]
-            .iter()
-            .filter_map(|request| client.call_until::<IgnoredAny>(request, deadline).err())
-            .find(|error| error.code == CliErrorCode::Node(ErrorCode::Denied))
-            .map_or(Ok(()), Err)
     }
 
     /// Converts keys into environment variables.

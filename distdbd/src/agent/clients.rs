@@ -65,12 +65,17 @@ impl AgentClientListener {
 
     fn admit(&self, socket: UnixStream) -> io::Result<()> {
         let uid = socket.peer_cred()?.uid();
+        let name = self.state.borrow().name.clone();
         let Some(permit) = self.budget.connection(uid.into()) else {
-            let name = self.state.borrow().name.clone();
             return socket.into_std()?.write_all(&too_many(&self.budget, name));
         };
-        let client = ClientAwaitingUplink { socket, uid, unsent: Default::default(), permit };
-        tokio::spawn(serve(client, self.state.clone()));
+        let share = self.budget.share(uid.into());
+        let state = self.state.clone();
+        tokio::spawn(async move {
+            let user = share.names.of_agent_client(uid, name).await;
+            let unsent = Default::default();
+            serve(ClientAwaitingUplink { socket, uid, user, unsent, permit }, state).await
+        });
         Ok(())
     }
 }

@@ -100,6 +100,9 @@ pub(crate) struct AgentWelcome {
     /// The index of the log entry that enrolled the agent.
     pub(crate) index: u64,
     pub(crate) secret: AgentSharedSecret,
+    /// Whether this member wants to know the user of each client.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) takes_users: bool,
 }
 
 /// Stands for the absence of a token in [`StoredAgentEnrolment::accepted`].

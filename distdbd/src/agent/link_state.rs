@@ -21,6 +21,7 @@ use crate::agent::handshake::{
 };
 use crate::agent::member_search::UplinkErrorsByAddress;
 use crate::control::limits::memory_budget::ConnectionPermit;
+use crate::control::user_lookup::AgentUser;
 
 /// The maximum number of addresses in the one-line message that says why the agent has no link.
 const SUMMARY_ADDRESSES_MAX: usize = 5;
@@ -32,6 +33,7 @@ const NO_MEMBER: &str = "is connected to no member";
 pub(super) struct ClientAwaitingUplink {
     pub(super) socket: UnixStream,
     pub(super) uid: u32,
+    pub(super) user: AgentUser,
     /// The bytes that were read from the client, but neither answered nor forwarded yet.
     pub(super) unsent: BytesMut,
     pub(super) permit: ConnectionPermit,

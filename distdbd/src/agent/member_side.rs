@@ -202,6 +202,7 @@ impl MemberSideAgentServer {
                 cluster,
                 index: enrolment.index,
                 secret: enrolment.secrets[0],
+                takes_users: true,
             });
         channel.say(Kind::Agent, &AgentAdmission { outcome, proofs }).await?;
         let (enrolment, agent, permit) = admitted
@@ -429,20 +430,20 @@ async fn serve_clients(
     is_full: &mut bool,
 ) -> io::Result<AgentSharedSecret> {
     loop {
-        match tunnel.next().await? {
-            TunnelControl::Open { stream, uid } => {
-                let served = tunnel.opened(stream);
-                match clients.open(agent, uid, &served) {
-                    Ok(permit) => tunnel.serve(served, permit),
-                    Err(line) => {
-                        *is_full = !clients.admits(agent, 1);
-                        tunnel.refuse(stream, line);
-                    }
-                }
-            }
+        let (stream, uid, user) = match tunnel.next().await? {
+            TunnelControl::Open { stream, uid } => (stream, uid, None),
+            TunnelControl::OpenAs { stream, uid, user } => (stream, uid, Some(user)),
             TunnelControl::Received(secret) => return Ok(secret),
             TunnelControl::Beat { .. } | TunnelControl::Roster(..) => {
                 return Err(io::Error::other("it sent a member's message"));
+            }
+        };
+        let served = tunnel.opened(stream);
+        match clients.open(agent, uid, user, &served) {
+            Ok(permit) => tunnel.serve(served, permit),
+            Err(line) => {
+                *is_full = !clients.admits(agent, 1);
+                tunnel.refuse(stream, line);
             }
         }
     }

@@ -21,6 +21,7 @@ use tokio::time::Instant;
 use crate::control::limits::memory_budget::ConnectionPermit;
 use crate::control::served_stream::ServedStream;
 use crate::control::tunnel_stream::{CHUNK_BYTES, TunnelStream, TunnelStreamMessage};
+use crate::control::user_lookup::AgentUser;
 use crate::peers::handshake::TlsChannel;
 
 /// How often a member sends a heartbeat with its state to each of its agents.
@@ -62,6 +63,9 @@ pub(crate) enum TunnelControl {
     Roster(Arc<[Member]>, AgentSharedSecret),
     /// From the agent: confirms that it has received this shared secret.
     Received(AgentSharedSecret),
+    /// From the agent: like `Open`, with the client's user. A member of 0.8.0 does not know this
+    /// message, so it is sent only if the welcome says `takes_users`.
+    OpenAs { stream: u64, uid: u32, user: AgentUser },
 }
 
 /// Which end of a tunnel this process is.

@@ -205,9 +205,14 @@ impl AgentUplink {
             };
             tokio::select! {
                 biased;
-                Some(ClientAwaitingUplink { socket, uid, unsent, permit }) = clients.recv() => {
+                Some(client) = clients.recv() => {
+                    let ClientAwaitingUplink { socket, uid, user, unsent, permit } = client;
                     stream += 1;
-                    tunnel.send_control(TunnelControl::Open { stream, uid });
+                    tunnel.send_control(if welcome.takes_users {
+                        TunnelControl::OpenAs { stream, uid, user }
+                    } else {
+                        TunnelControl::Open { stream, uid }
+                    });
                     tunnel.attach(stream, socket, unsent, permit);
                 }
                 Some(Ok(found)) = searches.join_next() => if should_leave_member(&found) {
@@ -235,6 +240,7 @@ impl AgentUplink {
                     }
                     TunnelControl::Beat { .. }
                     | TunnelControl::Open { .. }
+                    | TunnelControl::OpenAs { .. }
                     | TunnelControl::Received(_) => {}
                 },
                 () = silence => if tunnel.heard_at() == heard_at {

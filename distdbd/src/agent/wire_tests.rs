@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use crate::agent::handshake::{AgentAdmission, AgentHello, StoredAgentEnrolment};
 use crate::agent::tunnel::{TunnelControl, TunnelMessage};
 use crate::control::tunnel_stream::TunnelStreamMessage;
+use crate::control::user_lookup::AgentUser;
 use crate::tls;
 
 #[test]
@@ -22,12 +23,15 @@ fn the_messages_of_a_tunnel_keep_their_bytes() {
     let address = "a".to_owned();
     let roster = [Member { id: NodeId(5), name, address, epoch: 6, keys }];
     let listed = [&[1, 2, 1, 5, 1, b'n', 1, b'a', 6][..], &[3; 32], &[0], &[2; 32]].concat();
+    let user = AgentUser { name: "u".to_owned(), is_privileged: true };
+    let open_as = TunnelControl::OpenAs { stream: 7, uid: 9, user };
     for (message, expected) in [
         (TunnelMessage::Stream(7, TunnelStreamMessage::Data(vec![9].into())), vec![0, 7, 0, 1, 9]),
         (TunnelMessage::Stream(7, TunnelStreamMessage::Credit(9)), vec![0, 7, 1, 9]),
         (TunnelMessage::Stream(7, TunnelStreamMessage::Finish), vec![0, 7, 2]),
         (TunnelMessage::Stream(7, TunnelStreamMessage::Close), vec![0, 7, 3]),
         (TunnelMessage::Notice(TunnelControl::Open { stream: 7, uid: 9 }), vec![1, 0, 7, 9]),
+        (TunnelMessage::Notice(open_as), vec![1, 4, 7, 9, 1, b'u', 1]),
         (TunnelMessage::Notice(TunnelControl::Beat { is_fresh: true }), vec![1, 1, 1]),
         (TunnelMessage::Notice(TunnelControl::Roster(roster.into(), secret)), listed),
         (TunnelMessage::Notice(TunnelControl::Received(secret)), [&[1, 3][..], &[2; 32]].concat()),

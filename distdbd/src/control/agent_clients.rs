@@ -1,5 +1,6 @@
 //! Serves the clients that connect through an agent, in the same way as local clients. Access rules
-//! see all clients of an agent as the agent's role. Resource limits treat each agent as one user.
+//! see a client of an agent as a user of the agent's role. Resource limits treat each agent as one
+//! user.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -21,7 +22,7 @@ use crate::control::limits::flow_control::ClientFlowControl;
 use crate::control::limits::memory_budget::{ClientMemoryBudget, ConnectionPermit};
 use crate::control::served_stream::ServedStream;
 use crate::control::transport::ClientTransport;
-use crate::control::user_lookup::UnixPeerCredentials;
+use crate::control::user_lookup::{AgentUser, UnixPeerCredentials};
 use crate::control::{ClientInput, connection, too_many};
 
 /// The id of the next connection through an agent. The ids start far above those of the control
@@ -45,12 +46,16 @@ impl ConnectedAgent {
         u64::from_be_bytes(*self.key.0.first_chunk().expect("it has more")) | 1 << 63
     }
 
-    /// Returns the identity for a client of this agent. Its permissions are those of the agent's
-    /// role. The member can't verify `uid`, so it is only recorded, and grants nothing.
-    pub(super) fn user(&self, uid: u32) -> Arc<User> {
-        let role = format!("{ROLE}{}", self.role);
-        let actor = Actor::new(uid, &role, &self.name);
-        Arc::new(User { actor, names: vec![role], is_privileged: false })
+    /// Returns the identity for a client of this agent. The member can't verify `uid` and `user`,
+    /// so they select only among the rules of the agent's own role.
+    pub(super) fn user(&self, uid: u32, user: Option<&AgentUser>) -> Arc<User> {
+        let Self { role, name: agent, .. } = self;
+        Arc::new(match user {
+            Some(user) => {
+                User::of_agent_user(role.as_str(), agent, uid, &user.name, user.is_privileged)
+            }
+            None => User::of_role(Actor::new(uid, &format!("{ROLE}{role}"), agent)),
+        })
     }
 
     /// Adapts this member's answer for a client that is connected through an agent. To the client,
@@ -134,6 +139,7 @@ impl AgentClientAcceptor {
         &self,
         agent: &Arc<ConnectedAgent>,
         uid: u32,
+        user: Option<AgentUser>,
         stream: &Arc<ServedStream>,
     ) -> Result<ConnectionPermit, Vec<u8>> {
         let Self { node, inputs, budget, writers } = self.clone();
@@ -141,7 +147,7 @@ impl AgentClientAcceptor {
         let permits = self.permit(agent).zip(ClientFlowControl::of_agent(&budget, agent));
         let (permit, flow) = permits.ok_or_else(refusal)?;
         let transport = ClientTransport::Stream(Arc::clone(stream));
-        let peer = UnixPeerCredentials::claimed(uid);
+        let peer = UnixPeerCredentials::claimed(uid, user);
         let number = CONNECTION.fetch_add(1, Ordering::Relaxed);
         tokio::spawn(connection::serve(transport, peer, flow, number, node, inputs, writers));
         Ok(permit)

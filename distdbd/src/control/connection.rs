@@ -57,7 +57,7 @@ pub(super) async fn serve(
     tracing::debug!(connection, ?credentials, "client connected");
     let reply_sender = ReplySender::new(stream.clone(), Arc::clone(&flow), writers);
     let user = match &flow.agent {
-        Some(agent) => agent.user(credentials.uid),
+        Some(agent) => agent.user(credentials.uid, peer.agent_user.as_ref()),
         None => flow.share.names.of_client(peer, node.clone()).await,
     };
     let known = Some((credentials, Arc::clone(&user)));

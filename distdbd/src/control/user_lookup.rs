@@ -7,10 +7,11 @@ use std::io;
 use std::sync::{Arc, Once};
 use std::time::{Duration, Instant};
 
-use distdb_protocol::access::{Actor, ROLE, User, is_who};
+use distdb_protocol::access::{Actor, ROLE, User, is_who, split_agent_user};
 use distdb_protocol::identity::NodeName;
 use distdb_protocol::ops::status::PeerCredentials;
 use nix::unistd::{self, Gid, Group, Uid};
+use serde::{Deserialize, Serialize};
 use tokio::net::UnixStream;
 use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
@@ -25,12 +26,24 @@ const CACHE_TIME: Duration = Duration::from_secs(10);
 pub(super) struct UnixPeerCredentials {
     pub(super) credentials: PeerCredentials,
     groups: Vec<u32>,
+    /// For a client of an agent: its user, unless the agent is of 0.8.0.
+    pub(super) agent_user: Option<AgentUser>,
+}
+
+/// The Unix user of an agent's client, as the agent reports it to its member.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct AgentUser {
+    /// The user's name on the agent's machine, or else its uid.
+    pub(crate) name: String,
+    /// Whether the user is root, or runs the agent.
+    pub(crate) is_privileged: bool,
 }
 
 impl UnixPeerCredentials {
-    /// The credentials of a client on another machine, with the uid that its agent reports.
-    pub(super) fn claimed(uid: u32) -> Self {
-        Self { credentials: PeerCredentials { uid, gid: u32::MAX, pid: 0 }, groups: Vec::new() }
+    /// The credentials of a client on another machine, as its agent reports them.
+    pub(super) fn claimed(uid: u32, agent_user: Option<AgentUser>) -> Self {
+        let credentials = PeerCredentials { uid, gid: u32::MAX, pid: 0 };
+        Self { credentials, groups: Vec::new(), agent_user }
     }
 
     pub(super) fn of(stream: &UnixStream) -> io::Result<Self> {
@@ -43,7 +56,7 @@ impl UnixPeerCredentials {
             let more = zocket::peer_credentials(stream)?.groups.unwrap_or_default();
             groups.extend(more.into_iter().map(zocket::Gid::as_raw));
         }
-        Ok(Self { credentials: PeerCredentials { uid, gid, pid }, groups })
+        Ok(Self { credentials: PeerCredentials { uid, gid, pid }, groups, agent_user: None })
     }
 }
 
@@ -77,6 +90,12 @@ impl UserNameCache {
             at: Instant::now(),
         };
         Arc::clone(&known.insert(spawn_blocking(find).await.expect("a look-up ends")).user)
+    }
+
+    /// At the agent `node`: returns what to report about a client with `uid`.
+    pub(crate) async fn of_agent_client(&self, uid: u32, node: NodeName) -> AgentUser {
+        let user = self.of_client(UnixPeerCredentials::claimed(uid, None), node).await;
+        AgentUser { name: user.name().to_owned(), is_privileged: user.is_privileged }
     }
 
     /// Looks up `who`, the user or `@group` whose permissions an `AccessCheck` request asks about.
@@ -145,6 +164,10 @@ fn is_name(name: &str) -> bool {
 /// Looks up a user or `@group` by name or number. A name that this machine does not know is kept,
 /// so that it still matches the access rules that name it.
 fn look_up_subject(who: &str, node: &NodeName) -> anyhow::Result<User> {
+    if let Some((role, name)) = split_agent_user(who) {
+        let uid = if name == "root" { 0 } else { name.parse().unwrap_or(u32::MAX) };
+        return Ok(User::of_agent_user(&role[ROLE.len()..], node, uid, name, uid == 0));
+    }
     let mut names = vec![who.to_owned()];
     if let Some(group) = who.strip_prefix('@') {
         let gid = group

@@ -30,6 +30,7 @@ impl Driver {
         mut call: Box<Call>,
         effects: &mut Effects<Node>,
     ) {
+        self.node.settle_user(&mut call);
         if let Some(outcome) = self
             .answer_during_shutdown(&call.request)
             .or_else(|| self.answer_while_fenced(&call.request))

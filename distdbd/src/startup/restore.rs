@@ -9,6 +9,7 @@ use common::modes::raft;
 use common::node::files::RECORD;
 use common::node::{Identity, Record};
 use common::storage::{Owner, Save};
+use distdb_protocol::access::PACKAGED_GROUP;
 use distdb_protocol::ops::keys::Moment;
 use distdb_protocol::term::{EntryId, Index, Term};
 use distdb_protocol::time::show_unix_ms;
@@ -27,9 +28,6 @@ use crate::join::seeds::JoinSeeds;
 use crate::process::DaemonError;
 use crate::startup::{self, OpenedDataDir, seed_check};
 
-/// The group of the package's socket. Before cluster version 6, it needed no rule.
-const PACKAGED_GROUP: &str = "@distdb";
-
 /// Opens the data directory. If it is empty and `--restore` is set, restores the backup into it
 /// first.
 pub(crate) fn open(
@@ -45,16 +43,8 @@ pub(crate) fn open(
         seed_check::refuse_live_cluster(args, seeds)?;
     }
     let shown_hash = format!("{:016x}", contents.hash());
-    if contents.mode.has_log() && !contents.state.rules.bind_local_users() {
-        let own = args.socket_group.iter().map(|group| format!("@{group}"));
-        let own = own.filter(|group| group != PACKAGED_GROUP);
-        let groups: Vec<_> = own.chain([PACKAGED_GROUP.to_owned()]).collect();
-        contents.state.keep_open_to(&groups);
-        tracing::info!(
-            "the backup has no rules for users, so admin is granted to {}; see distdbctl help \
-             security",
-            groups.join(" and ")
-        );
+    if contents.mode.has_log() {
+        add_missing_rules(args, &mut contents);
     }
     let held = contents.state.hold_services_of_agents();
     let awaited = contents.state.agents.awaited_count();
@@ -101,6 +91,24 @@ pub(crate) fn open(
     }
     start.found.broadcast = contents.broadcast;
     Ok(start)
+}
+
+/// Adds the access rules that the users of a cluster from before version 6 did not need.
+fn add_missing_rules(args: &DaemonArgs, contents: &mut Contents) {
+    if !contents.state.rules.bind_local_users() {
+        let own = args.socket_group.iter().map(|group| format!("@{group}"));
+        let own = own.filter(|group| group != PACKAGED_GROUP);
+        let groups: Vec<_> = own.chain([PACKAGED_GROUP.to_owned()]).collect();
+        contents.state.keep_open_to(&groups);
+        tracing::info!(
+            "the backup has no rules for users, so admin is granted to {}; see distdbctl help \
+             security",
+            groups.join(" and ")
+        );
+    }
+    if contents.state.keep_open_to_dns() {
+        tracing::info!("the backup has no rule for distdb-dns, so it may now read services/");
+    }
 }
 
 /// Opens a data directory without restoring a backup.

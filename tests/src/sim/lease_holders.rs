@@ -275,9 +275,9 @@ impl LeaseHolder {
                 acquire.on_failure(now, error)?;
             }
             match acquire.step(now)? {
-                Some(acquire::Step::Grant(request, timeout)) => {
+                Some(acquire::Step::Grant(call, timeout)) => {
                     self.lease_link.close(world);
-                    let call = Call::new(world.maybe_unlogged(*request));
+                    let call = Call { request: world.maybe_unlogged(call.request), ..*call };
                     let policy = policy(self.seed);
                     let attempts = Attempts::new(now, call, now + timeout, policy, &mut self.ids);
                     let attempts = attempts.with_patience(Patience::Lasting);

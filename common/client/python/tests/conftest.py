@@ -2,6 +2,7 @@ import concurrent.futures
 import contextlib
 import json
 import os
+import subprocess
 import tempfile
 import threading
 from pathlib import Path
@@ -9,7 +10,7 @@ from pathlib import Path
 import pytest
 
 import distdb
-from nodes import PATIENCE, Node, Program, eventually
+from nodes import BIN, PATIENCE, Node, Program, eventually
 
 
 @pytest.fixture
@@ -32,6 +33,25 @@ def start_node(monkeypatch):
 @pytest.fixture
 def node(start_node):
     return start_node("node1", "--bootstrap")
+
+
+@pytest.fixture
+def agent(node):
+    """The socket of an agent whose role may read app/web/, but not app/db/."""
+    node.ctl("put", "app/db/password", "secret")
+    node.ctl("put", "app/web/port", "80")
+    node.ctl("access", "allow", "role:web", "read", "app/web/")
+    command = [BIN / "distdbd", "--agent", "--node", "web1"]
+    command += ["--join", node.ctl("member", "invite", "--agent", "web")]
+    command += ["--data-dir", node.folder / "web1", "--runtime-dir", node.folder / "run"]
+    socket = node.folder / "run/web1/control.sock"
+    with subprocess.Popen(command) as process:
+        try:
+            wait = [BIN / "distdbctl", "--socket", socket, "--timeout", f"{PATIENCE}s"]
+            subprocess.run([*wait, "wait", "synced"], check=True)
+            yield socket
+        finally:
+            process.kill()
 
 
 @pytest.fixture

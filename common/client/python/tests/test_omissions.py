@@ -3,36 +3,15 @@
 from __future__ import annotations
 
 import asyncio
-import subprocess
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 import distdb
-from nodes import BIN, PATIENCE, Node, eventually
+from nodes import PATIENCE, Node, eventually
 
 PARTIAL = distdb.Omitted(forbidden=True)
-ADVICE = 'whole prefix "app/".*access allow role:web read app/'
-
-
-@pytest.fixture
-def agent(node: Node) -> Iterator[Path]:
-    """The socket of an agent whose role may read app/web/, but not app/db/."""
-    node.ctl("put", "app/db/password", "secret")
-    node.ctl("put", "app/web/port", "80")
-    node.ctl("access", "allow", "role:web", "read", "app/web/")
-    command = [BIN / "distdbd", "--agent", "--node", "web1"]
-    command += ["--join", node.ctl("member", "invite", "--agent", "web")]
-    command += ["--data-dir", node.folder / "web1", "--runtime-dir", node.folder / "run"]
-    socket = node.folder / "run/web1/control.sock"
-    with subprocess.Popen(command) as process:
-        try:
-            wait = [BIN / "distdbctl", "--socket", socket, "--timeout", f"{PATIENCE}s"]
-            subprocess.run([*wait, "wait", "synced"], check=True)
-            yield socket
-        finally:
-            process.kill()
+ADVICE = 'whole prefix "app/".*access allow role:web/[^ ]+ read app/'
 
 
 def test_the_blocking_client_reads_a_part_only_if_that_is_accepted(agent: Path) -> None:

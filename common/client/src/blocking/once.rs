@@ -6,7 +6,7 @@ use distdb_protocol::client::Error;
 use distdb_protocol::client::driver::run_blocking;
 use distdb_protocol::client::once::Run;
 use distdb_protocol::ops::reply::{Get, ReplyLine};
-use distdb_protocol::ops::request::{Call, Request};
+use distdb_protocol::ops::request::Call;
 
 use crate::blocking::driver::BlockingDriver;
 use crate::blocking::{Client, Lease, LockGuard, lease};
@@ -23,12 +23,8 @@ impl OnceGuard {
     }
 }
 
-fn read_record(
-    client: &Client,
-    request: Request,
-    timeout: Duration,
-) -> Result<ReplyLine<Get>, Error> {
+fn read_record(client: &Client, call: Call, timeout: Duration) -> Result<ReplyLine<Get>, Error> {
     let mut link = lock(&client.link);
-    let attempts = link.lasting_attempts(Call::new(request), Deadline::after(timeout));
+    let attempts = link.lasting_attempts(call, Deadline::after(timeout));
     Ok(link.run(attempts)?.0)
 }

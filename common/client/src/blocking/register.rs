@@ -144,7 +144,9 @@ impl EntryThread {
         let mut link = config.link();
         let key = service.key(|| match &config.first_node {
             Some(name) => Ok(name.to_string()),
-            None => Ok(call::<Hello>(&mut link, Request::Hello, config.timeout)?.node.to_string()),
+            None => Ok(send::<Hello>(&mut link, Call::new(Request::Hello), config.timeout)?
+                .node
+                .to_string()),
         })?;
         status.key.get_or_init(|| key.clone());
         let entry = LeasedKey::entry(Clock::Boot.now(), key.clone(), address, service.ttl);
@@ -196,7 +198,7 @@ impl EntryThread {
     }
 
     fn update(&mut self, goal: Goal) -> Result<(), Error> {
-        self.entry.update(goal, |request| call(&mut self.link, request, self.request_timeout))
+        self.entry.update(goal, |call| send(&mut self.link, call, self.request_timeout))
     }
 
     fn may_pass(&self, error: &Error) -> bool {
@@ -211,11 +213,11 @@ impl EntryThread {
     }
 }
 
-fn call<R: DeserializeOwned>(
+fn send<R: DeserializeOwned>(
     link: &mut UnixSocketNodeLink,
-    request: Request,
+    call: Call,
     timeout: Duration,
 ) -> Result<R, Error> {
-    let attempts = link.lasting_attempts(Call::new(request), Deadline::after(timeout));
+    let attempts = link.lasting_attempts(call, Deadline::after(timeout));
     Ok(result(link.run(attempts)?.0))
 }

@@ -2,7 +2,6 @@
 
 use distdb_protocol::client::Error;
 use distdb_protocol::client::acquire::{Acquire, Event, Step};
-use distdb_protocol::ops::request::Call;
 
 use crate::raw::{Clock, Deadline, Link, Transport};
 use crate::shared_methods::result;
@@ -22,10 +21,9 @@ pub fn turn_acquire<T: Transport>(
             renewal.map(drop).or_else(|error| acquire.on_failure(clock.now(), error))?;
         }
         match acquire.step(clock.now())? {
-            Some(Step::Grant(request, timeout)) => {
+            Some(Step::Grant(call, timeout)) => {
                 *lease_link = lease_link.another();
-                let call = Call::new(*request);
-                let attempts = lease_link.lasting_attempts(call, Deadline::after(timeout));
+                let attempts = lease_link.lasting_attempts(*call, Deadline::after(timeout));
                 let granted = lease_link.run(attempts).map(|(reply, _)| result(reply));
                 acquire.on_grant(clock.now(), granted)?;
             }

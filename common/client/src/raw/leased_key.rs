@@ -3,7 +3,7 @@
 use distdb_protocol::client::Error;
 use distdb_protocol::client::leased_key::{Goal, LeasedKey};
 use distdb_protocol::identity::{ClusterId, LeaseId};
-use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::request::Call;
 use serde_json::Value as Json;
 
 use crate::raw::Clock;
@@ -32,7 +32,7 @@ impl LeasedKeyDriver {
     pub fn update(
         &mut self,
         goal: Goal,
-        mut call: impl FnMut(Request) -> Result<Json, Error>,
+        mut call: impl FnMut(Call) -> Result<Json, Error>,
     ) -> Result<(), Error> {
         let is_running = |cluster: Option<ClusterId>, lease: LeaseId| {
             !self.superseded.contains(&(cluster, lease))
@@ -45,7 +45,7 @@ impl LeasedKeyDriver {
                 self.marker = lease.and_then(|(cluster, id)| LocalLeaseMarker::show(cluster, id));
             }
             let Some(request) = step? else { return Ok(()) };
-            let reply = call(request);
+            let reply = call(self.machine.call(request));
             step = self.machine.on_reply(Clock::Boot.now(), reply, &is_running);
         }
     }

@@ -245,8 +245,8 @@ async fn next_event(
     let clock = Clock::Boot;
     loop {
         match acquire.step(clock.now())? {
-            Some(Step::Grant(request, timeout)) => {
-                let granted = client.with_timeout(timeout).request(Call::new(*request)).await;
+            Some(Step::Grant(call, timeout)) => {
+                let granted = client.with_timeout(timeout).request(*call).await;
                 *lease_link = SharedLink::new(&client.pool, Purpose::Renewals);
                 *claim_link = SharedLink::new(&client.pool, Purpose::Claim);
                 acquire.on_grant(clock.now(), granted.map(|(reply, _)| result(reply)))?;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use distdb_protocol::client::Error;
 use distdb_protocol::client::once::Run;
 use distdb_protocol::ops::reply::{Get, ReplyLine};
-use distdb_protocol::ops::request::{Call, Request};
+use distdb_protocol::ops::request::Call;
 
 use crate::once::{Once, once_methods, run_if_due};
 use crate::raw::Clock;
@@ -23,8 +23,8 @@ impl OnceGuard {
 
 async fn read_record(
     client: &Client,
-    request: Request,
+    call: Call,
     timeout: Duration,
 ) -> Result<ReplyLine<Get>, Error> {
-    Ok(client.pool.run(Call::new(request), client.with_timeout(timeout).policy).await?.0)
+    Ok(client.pool.run(call, client.with_timeout(timeout).policy).await?.0)
 }

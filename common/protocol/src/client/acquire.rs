@@ -24,13 +24,13 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use crate::client::lease::{KeepAlive, not_renewed};
-use crate::client::lock::{Claim, LockSpec};
+use crate::client::lock::{self, Claim, LockSpec};
 use crate::client::{Error, ErrorKind, Machine, Patience, Policy};
 use crate::identity::LeaseId;
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::locks::LeaseGrant;
 use crate::ops::reply::{Claimed, Lease};
-use crate::ops::request::Request;
+use crate::ops::request::{Call, Request};
 use crate::time::{Time, millis};
 
 /// The least time allowed for granting a lease, however short the wait for the lock is.
@@ -72,7 +72,7 @@ struct RenewalWait {
 pub enum Step {
     /// Close the lease's connection, send this request with retries for at most this long, and pass
     /// the outcome to [`Acquire::on_grant`] before the next step.
-    Grant(Box<Request>, Duration),
+    Grant(Box<Call>, Duration),
     /// Close the claim's connection, and open the next one to the node that renews the lease.
     Follow,
     /// Report the event to the application.
@@ -269,7 +269,8 @@ impl Acquire {
         // on. The earliest of them never overestimates the time that is left.
         self.grant_at = now;
         let request = Request::LeaseGrant(LeaseGrant::new(millis(self.ttl)));
-        Step::Grant(Box::new(request), self.request_timeout(now))
+        let needs = self.lock.as_ref().map(|spec| lock::needs(&spec.name)).unwrap_or_default();
+        Step::Grant(Box::new(Call::new(request).needing(needs)), self.request_timeout(now))
     }
 }
 

@@ -33,8 +33,9 @@ use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::keys::{Put, Selection};
 use crate::ops::locks::{LeaseGrant, NamedLease};
 use crate::ops::name;
+use crate::ops::permission::Permission;
 use crate::ops::reply::{Get, Item, Lease};
-use crate::ops::request::Request;
+use crate::ops::request::{Call, Request};
 use crate::ops::status::Hello;
 use crate::ops::txn::Txn;
 use crate::time::{Time, millis};
@@ -56,6 +57,13 @@ pub fn service_key(service: &str, instance: &str) -> Result<Key, Error> {
     name::check(service)?;
     name::check(instance)?;
     Ok(Key::try_from(format!("{SERVICES}{service}/{instance}").as_str()).expect("names are short"))
+}
+
+/// Returns all permissions for keeping the entry `key` of a service. A hint names the service's
+/// folder, so that the rule works on every machine.
+pub fn needs(key: &Key) -> Vec<Permission> {
+    let (service, _instance) = key.as_str().rsplit_once('/').unwrap_or((key.as_str(), ""));
+    vec![Permission::to_change(key.as_str()).in_folder(format!("{service}/"))]
 }
 
 /// Returns the timeout for the requests about a lease. It is at most a third of the TTL, which
@@ -206,6 +214,16 @@ impl LeasedKey {
             Goal::DeleteStale => {
                 self.request(AwaitedReply::StaleEntry, Request::get(self.key()?, None))
             }
+        }
+    }
+
+    /// Returns the call in which to send `request`, the current [`Step`]. The first request for a
+    /// service's entry carries all the permissions that the entry needs.
+    pub fn call(&self, request: Request) -> Call {
+        let is_first = matches!(self.awaited, Some(AwaitedReply::Grant | AwaitedReply::StaleEntry));
+        match &self.name {
+            LeasedKeyName::Entry(key) if is_first => Call::new(request).needing(needs(key)),
+            LeasedKeyName::Entry(_) | LeasedKeyName::PerLease(_) => Call::new(request),
         }
     }
 

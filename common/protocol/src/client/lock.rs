@@ -6,11 +6,13 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use crate::access::Right;
 use crate::client::{Error, Machine, Output, Patience, Policy, decode};
 use crate::identity::LeaseId;
 use crate::key::Key;
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::locks::{Lock, Sharing};
+use crate::ops::permission::Permission;
 use crate::ops::reply::Claimed;
 use crate::ops::request::{Call, Request};
 use crate::time::Time;
@@ -19,6 +21,12 @@ use crate::value::Value;
 /// How long after its deadline a try-lock (`no_wait`) request still waits for the node's answer.
 /// The node times the request out at the same deadline, and its error needs time to arrive.
 const REFUSAL_GRACE: Duration = Duration::from_secs(1);
+
+/// Returns all permissions for holding the lock, or leading the election, `name`. They include
+/// those for its lease.
+pub fn needs(name: &Key) -> Vec<Permission> {
+    vec![Permission::new([Right::Lock], name.as_str())]
+}
 
 /// Describes the lock or election to acquire.
 #[derive(Debug, Clone)]

@@ -15,6 +15,7 @@ use std::time::{Duration, SystemTime};
 use humantime::{format_rfc3339_millis, parse_rfc3339};
 use serde::de::IgnoredAny;
 
+use crate::access::Right;
 use crate::client::Error;
 use crate::client::acquire::Acquire;
 use crate::client::driver::{Driver, call, value_of};
@@ -24,8 +25,9 @@ use crate::ops::compare::Conditions;
 use crate::ops::failure::Failure;
 use crate::ops::keys::Put;
 use crate::ops::name;
+use crate::ops::permission::Permission;
 use crate::ops::reply::{Get, ReplyLine};
-use crate::ops::request::Request;
+use crate::ops::request::{Call, Request};
 use crate::time::Time;
 use crate::value::Value;
 
@@ -74,6 +76,14 @@ pub fn lock_name(name: &str) -> Result<Key, Error> {
     Ok(Key::try_from(&*format!("once/{name}")).expect("the name was checked"))
 }
 
+/// Returns all permissions for running the job whose lock is `lock`.
+pub fn needs(lock: &Key) -> Vec<Permission> {
+    vec![
+        Permission::new([Right::Read, Right::Write, Right::Lock], lock.as_str()),
+        Permission::to_change(format!("{lock}/tried")).in_folder(lock.as_str()),
+    ]
+}
+
 impl Once {
     /// Describes a call of the job `name` at the time `called`, before any wait for its lock.
     pub fn new(name: &str, period: Duration, called: SystemTime) -> Result<Self, Error> {
@@ -87,8 +97,8 @@ impl Once {
 
     /// Returns the linearizable read to send before the lock is requested. It must bypass the
     /// client's session, and have the timeout of [`Acquire::request_timeout`].
-    pub fn record_request(&self) -> Request {
-        Request::get(self.done_key.clone(), None)
+    pub fn record_request(&self) -> Call {
+        Call::new(Request::get(self.done_key.clone(), None)).needing(needs(&self.done_key))
     }
 
     /// Handles the outcome of [`Self::record_request`]. Returns the record if the job has succeeded

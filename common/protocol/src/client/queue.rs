@@ -27,17 +27,30 @@ pub use work_loop::{WorkDriver, WorkLoop};
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 
-use crate::client::driver::{Driver, call};
+use crate::client::driver::Driver;
 use crate::client::{Error, decode, pages};
 use crate::modes::Mode;
 use crate::ops::compare::Conditions;
 use crate::ops::failure::Applied;
 use crate::ops::keys::{Incr, Put, Range};
+use crate::ops::permission::Permission;
 pub use crate::ops::queue::{DELAYED, QueueKeys};
 use crate::ops::queue::{Pushed, QueuePush, check_quota_for_push};
 use crate::ops::reply::{Count, Item, List};
 use crate::ops::request::{Call, OnceId, Request};
 use crate::value::Value;
+
+/// Returns all permissions for adding items to `queue`.
+pub fn push_needs(queue: &QueueKeys) -> Vec<Permission> {
+    let keys = [queue.last().as_str(), queue.items()];
+    keys.map(|key| Permission::to_change(key).in_folder(queue.prefix())).into()
+}
+
+/// Returns all permissions of a worker of `queue`, who also moves items to the queue `NAME.failed`.
+pub fn take_needs(queue: &QueueKeys) -> Vec<Permission> {
+    let queues = [queue.clone()].into_iter().chain(queue.failed());
+    queues.map(|queue| Permission::to_change(queue.prefix())).collect()
+}
 
 /// Adds an item at the end of `queue`, and returns its id. For a day, a repeat with the same `once`
 /// adds nothing, and returns the same id.
@@ -51,7 +64,8 @@ pub async fn push(
     // two writes, or it could not repeat one of release 0.8.0.
     if once.is_none() {
         let push = Request::QueuePush(QueuePush::new(queue.clone(), value.clone()));
-        match call::<Pushed>(driver, push).await {
+        let pushed = driver.send(Call::new(push).needing(push_needs(queue))).await;
+        match pushed.and_then(|line| decode::result::<Pushed>(&line)) {
             Err(error) if before_finalize::is_needed_after(&error) => {}
             outcome => return outcome.map(|pushed| pushed.id),
         }
@@ -77,8 +91,8 @@ async fn push_in_two_writes(
     }
     // If allocating the id fails, tell the user that this attempt surely had no effect. The id
     // counter may have advanced, but a skipped id does no harm.
-    let incr = Request::Incr(Incr::new(queue.last().clone()));
-    let counted = driver.send(Call { once: once.as_ref().map(allocation_once), ..Call::new(incr) });
+    let incr = Call::new(Request::Incr(Incr::new(queue.last().clone()))).needing(push_needs(queue));
+    let counted = driver.send(Call { once: once.as_ref().map(allocation_once), ..incr });
     let count = counted.await.and_then(|line| decode::result::<Count>(&line));
     let id = QueueKeys::id_of(count.map_err(|error| error.with_applied(Applied::No))?.value);
     let conditions = Conditions { if_absent: true, ..Conditions::default() };

@@ -89,8 +89,8 @@ impl Awaits {
 pub enum Step<R> {
     /// The request has succeeded.
     Done(ReplyLine<R>),
-    /// Retry the write at once, at the same node; [`Attempts::next_call`] returns it. The client
-    /// has just learned from a `status` request that the retry is safe.
+    /// Repeat the request at once, at the same node; [`Attempts::next_call`] returns it. The client
+    /// has just learned that the retry of a write is safe, or that the node does not know `needs`.
     Continue,
     /// Wait this long, and then retry the request, at the next node if the client has several.
     Retry(Duration),
@@ -218,6 +218,11 @@ impl Attempts {
         }
         match decode::reply(line) {
             Ok(reply) => Step::Done(reply),
+            // A daemon of 0.8.0 can't check a command's needs. It still checks each request.
+            Err(error) if !self.call.needs.is_empty() && refuses_needs(&error) => {
+                self.call.needs.clear();
+                Step::Continue
+            }
             Err(error) if error.kind() == ErrorKind::Protocol && self.call.request.may_change() => {
                 self.on_error(now, error.with_applied(Applied::Unknown), ids)
             }
@@ -307,6 +312,11 @@ impl Attempts {
         }
         last.after_unconfirmed()
     }
+}
+
+fn refuses_needs(error: &Error) -> bool {
+    error.code() == Some(ErrorCode::BadRequest)
+        && error.message().ends_with("does not accept the field `needs`")
 }
 
 fn is_for_all_modes(request: &Request) -> bool {

@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::access::{AccessRule, Actor, ROLE, Right, User, WHO_BYTES_MAX, is_who};
+use crate::access::{
+    AccessRule, Actor, ROLE, Right, User, WHO_BYTES_MAX, is_who, split_agent_user,
+};
 use crate::identity::NodeName;
 use crate::ops::codec::request_struct;
 use crate::ops::failure::Failure;
@@ -35,7 +37,12 @@ impl Allow {
 }
 
 pub(super) fn check_who(who: &str) -> Result<(), Failure> {
-    if who.strip_prefix(ROLE).is_some_and(|role| role.parse::<NodeName>().is_err()) {
+    let (role, user) = split_agent_user(who).map_or((who, None), |(role, user)| (role, Some(user)));
+    if user.is_some_and(|user| !is_who(user) || user.starts_with('@') || user.contains('/')) {
+        let message = "field `who`: expected role:ROLE/USER, with the name or uid of a user";
+        return Err(Failure::bad_request(message));
+    }
+    if role.strip_prefix(ROLE).is_some_and(|role| role.parse::<NodeName>().is_err()) {
         let message = "field `who`: a role has 1 to 63 letters, digits, '.', '_' or '-'";
         return Err(Failure::bad_request(message));
     }
@@ -88,16 +95,23 @@ pub struct Verdict {
 pub struct By {
     /// The node that received the write, if known.
     pub node: String,
-    /// The writer's user name, if known.
+    /// The writer's user name, if known, or the role of its agent.
     pub user: String,
     /// The writer's uid.
     pub uid: u32,
+    /// The name that the writer has on its agent, as the agent reports it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub agent_user: Option<String>,
 }
 
 impl By {
     /// Converts `actor` to the form that answers use. Returns `None` if it is missing or malformed.
     pub fn of(actor: Option<&Actor>) -> Option<Self> {
         let (uid, user, node) = actor?.parts()?;
-        Some(Self { node: node.to_owned(), user: user.to_owned(), uid })
+        let (user, agent_user) = match split_agent_user(user) {
+            Some((role, user)) => (role, Some(user.to_owned())),
+            None => (user, None),
+        };
+        Some(Self { node: node.to_owned(), user: user.to_owned(), uid, agent_user })
     }
 }

@@ -15,7 +15,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::identity::NodeName;
 use crate::ops::open_enum::KnownOrUnknown;
-use crate::shell;
 use crate::sizes::MESSAGE_BYTES_MAX;
 use crate::time::Time;
 
@@ -323,17 +322,6 @@ impl Failure {
         self.retry_after_ms = Some(retry_after_ms);
         self
     }
-}
-
-/// Returns the hint with the command that grants `rights` for `prefix` to `who`.
-pub(super) fn grant_hint(who: &str, rights: impl fmt::Display, prefix: &str) -> String {
-    let who = shell::quoted(who);
-    let prefix = match prefix {
-        "" => String::new(),
-        _ if prefix.starts_with('-') => format!(" -- {}", shell::quoted(prefix)),
-        _ => format!(" {}", shell::quoted(prefix)),
-    };
-    format!("an administrator can grant it with distdbctl access allow {who} {rights}{prefix}")
 }
 
 #[cfg(test)]

@@ -81,6 +81,7 @@ impl Call {
         let tag: Option<RequestTag> = members.take("request")?;
         let once: Option<OnceId> = members.take("once")?;
         let fences = members.take("fences")?.unwrap_or_default();
+        let needs = members.take("needs")?.unwrap_or_default();
         let mut request = Request::read_fields(&op, members)?;
         if request.accepts_etcd_user()
             && let Some(user) = members.take("etcd_user")?
@@ -100,7 +101,7 @@ impl Call {
         }
         tag.as_ref().map_or(Ok(()), RequestTag::check)?;
         request.check()?;
-        Ok(Self { timeout, tag, once, fences, ..Self::new(request) })
+        Ok(Self { timeout, tag, once, fences, needs, ..Self::new(request) })
     }
 
     /// Serializes the call as a JSON line, including the newline.
@@ -114,6 +115,9 @@ impl Call {
             self.once.put("once", line);
             if !self.fences.is_empty() {
                 self.fences.put("fences", line);
+            }
+            if !self.needs.is_empty() {
+                self.needs.put("needs", line);
             }
         });
         line.push(b'\n');

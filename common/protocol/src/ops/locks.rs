@@ -96,6 +96,8 @@ request_struct! {
     LeaseList() {
         read: Option<Read> = None,
         start: Option<LeaseId> = None,
+        /// Also lists the leases of other users. That needs the permission of `access_list`.
+        all: bool = false,
     }
 }
 

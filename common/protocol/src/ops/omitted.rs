@@ -2,9 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::access::{ROLE, Right, ends_in_name};
-use crate::ops::failure::{ErrorCode, Failure, grant_hint};
+use crate::access::{Right, ends_in_name};
+use crate::ops::failure::Failure;
 use crate::ops::keys::Selection;
+use crate::ops::permission::{grant_hint, refusal, rule_for_span};
 use crate::ops::span::Span;
 
 /// The kinds of key that an answer leaves out of the requested prefix or range.
@@ -57,22 +58,13 @@ impl Omitted {
         };
         let is_prefix = span.with_binary() == Span::prefix(&prefix).with_binary();
         let keys = if is_prefix { format!("prefix {prefix:?}") } else { "range".to_owned() };
-        let subject = match &self.who {
-            Some(role) if role.starts_with(ROLE) => format!("this agent's {role}"),
-            Some(user) => format!("user {user}"),
-            None => "this user".to_owned(),
+        let what = format!("read for the whole {keys}, so the result would be incomplete");
+        let hint = if is_prefix && ends_in_name(&prefix) {
+            Some(format!("if only its folder is meant, ask for \"{prefix}/\""))
+        } else {
+            let rule = self.who.as_ref().zip(rule_for_span(span));
+            rule.and_then(|(who, prefix)| grant_hint(who, vec![(Right::Read, prefix)]))
         };
-        let message = format!(
-            "{subject} lacks the right read for the whole {keys}, so the result would be incomplete"
-        );
-        let failure = Failure::new(ErrorCode::Denied, message);
-        Err(match &self.who {
-            _ if !is_prefix => failure,
-            _ if ends_in_name(&prefix) => {
-                failure.with_hint(format!("if only its folder is meant, ask for \"{prefix}/\""))
-            }
-            Some(who) => failure.with_hint(grant_hint(who, Right::Read, &prefix)),
-            None => failure,
-        })
+        Err(Failure { hint: hint.map(Into::into), ..refusal(self.who.as_deref(), &what) })
     }
 }

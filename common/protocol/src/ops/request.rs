@@ -36,6 +36,7 @@ use crate::ops::keys::{
     Resolve,
 };
 use crate::ops::locks::{Leader, LeaseGrant, LeaseList, LeaseShow, Lock, NamedLease, Unlock};
+use crate::ops::permission::Permission;
 use crate::ops::placement::{self, LeaderZone, Prune, Swap};
 use crate::ops::put_many::PutMany;
 use crate::ops::queue::{self, QueueFinish, QueuePush, QueueTake};
@@ -156,11 +157,10 @@ macro_rules! operations {
 
             /// Returns the cluster version that this operation needs, or `None` if every supported
             /// cluster has the operation.
-            #[doc(hidden)]
-            pub fn feature(&self) -> Option<&'static VersionGatedFeature> {
+            pub(super) fn operation_feature(&self) -> Option<&'static VersionGatedFeature> {
                 match self {
                     $(Self::$variant { .. } => feature!($name $(, $since)?),)*
-                    Self::OfEtcdUser(wrapped) => wrapped.request.feature(),
+                    Self::OfEtcdUser(wrapped) => wrapped.request.operation_feature(),
                 }
             }
 
@@ -396,7 +396,7 @@ operations! {
     /// Lists the access rules.
     /// `{"op":"access_list"}`
     #[serde(skip)]
-    "access_list" AccessList -> access::AccessRules: Read needs Admin,
+    "access_list" AccessList -> access::AccessRules: Read needs Look,
     /// Checks a permission of a user or group on this node.
     /// `{"op":"access_check","who":"deploy","right":"write","key":"name"}`
     #[serde(skip)]
@@ -414,7 +414,7 @@ operations! {
     /// Lists the agents.
     /// `{"op":"agents"}`
     #[serde(skip)]
-    "agents" Agents(AgentList) -> agents::AgentPage: Read needs Admin,
+    "agents" Agents(AgentList) -> agents::AgentPage: Read needs Look,
     /// Rotates a member's key.
     /// `{"op":"member_rotate_key","member":"node2"}`
     #[serde(skip)]
@@ -443,7 +443,7 @@ operations! {
     /// `{"op":"lease_show","lease":"1a"}`
     #[serde(skip)]
     "lease_show" LeaseShow(LeaseShow) -> reply::Lease: Read needs Lease,
-    /// Lists all leases.
+    /// Lists the leases that the user may use.
     /// `{"op":"lease_list"}`
     #[serde(skip)]
     "lease_list" LeaseList(LeaseList) -> reply::Leases: Read needs Lease,
@@ -524,11 +524,11 @@ operations! {
     /// Reads the node's recent events.
     /// `{"op":"trace","limit":10}`
     #[serde(skip)]
-    "trace" Trace(Recent) -> trace::Trace: Own needs Admin,
+    "trace" Trace(Recent) -> trace::Trace: Own needs Look,
     /// Returns a node's diagnostics.
     /// `{"op":"inspect","member":"node2"}`
     #[serde(skip)]
-    "inspect" Inspect(Inspect) -> cluster::Report: Own needs Admin,
+    "inspect" Inspect(Inspect) -> cluster::Report: Own needs Report,
 }
 
 /// A client's request with its id, timeout and other options, parsed and validated from one line.
@@ -546,6 +546,9 @@ pub struct Call {
     pub once: Option<OnceId>,
     /// The lock and the lease on which a write of keys in raft mode depends.
     pub fences: Fences,
+    /// The permissions that the whole command needs. The request is refused unless the user has
+    /// them too.
+    pub needs: Vec<Permission>,
     /// The Unix user who sent the request, as reported by the kernel. The daemon sets this field; a
     /// client can't supply it in the JSON.
     pub user: Option<Arc<User>>,
@@ -556,7 +559,14 @@ impl Call {
     /// A call with defaults for everything but the request.
     pub fn new(request: Request) -> Self {
         let fences = Fences::default();
-        Self { id: None, timeout: None, tag: None, once: None, fences, user: None, request }
+        let needs = Vec::new();
+        Self { id: None, timeout: None, tag: None, once: None, fences, needs, user: None, request }
+    }
+
+    /// Adds the permissions that the whole command needs.
+    #[must_use]
+    pub fn needing(self, needs: Vec<Permission>) -> Self {
+        Self { needs, ..self }
     }
 
     /// Returns the user who sent the call, if the daemon has set one.

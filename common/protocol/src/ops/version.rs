@@ -1,6 +1,7 @@
 //! Which requests need which cluster version. The table in [`super::request`] marks the operations
 //! that a supported cluster may lack.
 
+use crate::access::{AGENT_USERS_VERSION, split_agent_user};
 use crate::ops::failure::Failure;
 use crate::ops::fences;
 use crate::ops::request::Request;
@@ -10,7 +11,20 @@ pub use crate::ops::request::feature::VersionGatedFeature;
 #[doc(hidden)]
 pub const FENCES: VersionGatedFeature = VersionGatedFeature { version: 7, name: fences::FEATURE };
 
+const AGENT_USER_RULES: VersionGatedFeature =
+    VersionGatedFeature { version: AGENT_USERS_VERSION, name: "a rule for a user on agents" };
+
 impl Request {
+    /// Returns the cluster version that this request needs, or `None` if every supported cluster
+    /// accepts it.
+    #[doc(hidden)]
+    pub fn feature(&self) -> Option<&'static VersionGatedFeature> {
+        if matches!(self, Self::AccessAllow(allow) if split_agent_user(&allow.who).is_some()) {
+            return Some(&AGENT_USER_RULES);
+        }
+        self.operation_feature()
+    }
+
     /// Checks that a cluster at `version` supports the request.
     ///
     /// # Errors

@@ -106,7 +106,7 @@ pub struct Applied {
 struct EntryApplyContext<'a> {
     index: u64,
     author: Author,
-    /// The Unix user who sent the request, and who owns any lease that it creates.
+    /// The Unix user who sent the request. That user or its role owns any lease that it creates.
     owner: Option<&'a Actor>,
     turns: &'a mut Vec<GrantEvent>,
     /// The size limit for the entry's outcome, in bytes.

@@ -258,6 +258,7 @@ fn included_blocks(root: &Command, part: &str) -> Option<Vec<MarkdownBlock>> {
         "generated/exit-codes.md" => files!["generated/exit-codes"],
         "generated/distdbd-flags.md" => files!["generated/distdbd-flags"],
         "generated/operations.md" => files!["generated/operations"],
+        "generated/permissions.md" => files!["generated/permissions"],
         "values.md" => return Some(as_section(files!["values"])),
         "times.md" => return Some(as_section(files!["times"])),
         "commands" => return Some(groups(root)),

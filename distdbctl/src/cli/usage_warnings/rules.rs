@@ -95,8 +95,12 @@ impl UsageWarningContext {
             Command::Mode(ModeCommand::Set { prefix, .. }) => {
                 pattern_warnings(prefix, timing_for_pattern(prefix))
             }
-            Command::Access(AccessCommand::Allow { prefix: Some(prefix), .. }) => {
-                pattern_warnings(prefix.as_ref(), UsageWarningTiming::Start)
+            Command::Access(AccessCommand::Allow(allow)) => {
+                // The command itself refuses a final `*`.
+                let prefixes = allow.prefixes.iter().filter(|prefix| !prefix.ends_with('*'));
+                prefixes
+                    .flat_map(|prefix| pattern_warnings(prefix.as_ref(), UsageWarningTiming::Start))
+                    .collect()
             }
             Command::Put(PutArgs { source, .. })
             | Command::Queue(QueueCommand::Push(QueuePushArgs { source, .. }))

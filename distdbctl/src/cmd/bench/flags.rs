@@ -6,6 +6,7 @@ use clap::{Args as ClapArgs, ValueEnum};
 use distdb_input::size;
 use distdb_protocol::key::check_prefix;
 use distdb_protocol::ops::acks::Acks;
+use distdb_protocol::ops::permission::Permission;
 use distdb_protocol::sizes::VALUE_BYTES_MAX;
 
 use crate::flags::FreshnessFlags;
@@ -62,6 +63,12 @@ pub(crate) enum BenchOperation {
     Cas,
     /// Write a key that many clients watch
     Watch,
+}
+
+impl BenchArgs {
+    pub(crate) fn needs(&self) -> Vec<Permission> {
+        vec![Permission::to_change(&self.key_prefix)]
+    }
 }
 
 /// Parses `--key-prefix`. Each key of the benchmark is this prefix followed by digits.

@@ -4,6 +4,8 @@ use std::ffi::OsString;
 use std::time::Duration;
 
 use clap::{Args as ClapArgs, Subcommand, ValueEnum};
+use distdb_protocol::access::Right;
+use distdb_protocol::ops::permission::Permission;
 
 use crate::flags::FreshnessFlags;
 use crate::flags::arguments::duration;
@@ -37,6 +39,16 @@ pub(crate) enum CheckCommand {
     },
 }
 
+impl CheckCommand {
+    pub(crate) fn load(&self) -> &CheckLoadArgs {
+        let (Self::Linearizable { load, .. }
+        | Self::Causal { load }
+        | Self::Converge { load }
+        | Self::Watch { load }) = self;
+        load
+    }
+}
+
 // The flags that set the load and the faults of a check.
 #[derive(Debug, Clone, ClapArgs)]
 pub(crate) struct CheckLoadArgs {
@@ -59,6 +71,17 @@ pub(crate) struct CheckLoadArgs {
     /// given ones
     #[arg(long, value_name = "KIND", value_enum, value_delimiter = ',', num_args = 0..=1, default_missing_value = "isolate,partition,one-way,delay,drop,pause")]
     pub(crate) faults: Vec<InjectedFaultKind>,
+}
+
+impl CheckLoadArgs {
+    pub(crate) fn needs(&self) -> Option<Vec<Permission>> {
+        let is_signal = |kind| matches!(kind, InjectedFaultKind::Pause | InjectedFaultKind::Kill);
+        Some(vec![if self.faults.iter().copied().all(is_signal) {
+            Permission::to_change(self.prefix.to_str()?)
+        } else {
+            Permission::new([Right::Admin], "")
+        }])
+    }
 }
 
 /// The kinds of fault that `check --faults` can inject.

@@ -22,6 +22,7 @@ use serde::Serialize;
 use crate::cmd::check::faults::{self, InjectedFaults};
 use crate::cmd::check::flags::{CheckLoadArgs, InjectedFaultKind};
 use crate::cmd::check::nodes::{CheckedNode, NodeClients};
+use crate::connect::client::CliNodeClient;
 use crate::error::CliError;
 use crate::flags::GlobalFlags;
 use crate::flags::arguments;
@@ -93,7 +94,7 @@ impl CheckRun {
         let is_bounded_by_time = load.operations.is_none() && load.duration.is_some();
         let default = if is_bounded_by_time { OPERATIONS_MAX } else { OPERATIONS_DEFAULT };
         Ok(Self {
-            rule: rule_of(&prefix, &nodes, globals.timeout)?,
+            rule: rule_of(&prefix, load, nodes[0].client(globals.timeout))?,
             nodes,
             prefix,
             keys,
@@ -266,9 +267,15 @@ pub(super) struct CheckClientResults<T> {
     pub(super) ran: Duration,
 }
 
-/// Queries the first node for the rule that sets the mode of the keys under `prefix`.
-fn rule_of(prefix: &str, nodes: &[CheckedNode], timeout: Duration) -> Result<Rule, CliError> {
-    let status: Status = nodes[0].client(timeout).call(&Request::Status)?;
+/// Queries a node for the rule that sets the mode of the keys under `prefix`. Fails if the user
+/// lacks a permission for `load`, whose refusals would otherwise look like an outage.
+fn rule_of(
+    prefix: &str,
+    load: &CheckLoadArgs,
+    mut client: CliNodeClient,
+) -> Result<Rule, CliError> {
+    client.declare_needs(load.needs().unwrap_or_default());
+    let status: Status = client.call(&Request::Status)?;
     let known = retry::modes_of(&status).map(|table| table.rule_of(prefix));
     known.ok_or_else(|| Failure::new(ErrorCode::NotReady, status.reason).into())
 }

@@ -9,9 +9,10 @@ use std::path::{Path, PathBuf};
 use clap::Args as ClapArgs;
 use distdb_protocol::client::prefix::{is_accidental, lacks_separator};
 use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::permission::Permission;
 use distdb_protocol::ops::span::Span;
 
-use crate::cmd::prefix_update::{PrefixSnapshot, ValueWithLease};
+use crate::cmd::prefix_update::{self, PrefixSnapshot, ValueWithLease};
 use crate::connect::client::CliNodeClient;
 use crate::connect::omissions;
 use crate::error::CliError;
@@ -43,6 +44,12 @@ pub(crate) struct ApplyArgs {
     /// The format of the file; default: by its name
     #[arg(long, value_enum, value_name = "FORMAT")]
     from: Option<ConfigFileFormat>,
+}
+
+impl ApplyArgs {
+    pub(crate) fn needs(&self) -> Option<Vec<Permission>> {
+        Some(prefix_update::needs(self.prefix.read().ok()?, self.dry_run))
+    }
 }
 
 pub(crate) fn apply(

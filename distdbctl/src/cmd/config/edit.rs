@@ -11,6 +11,7 @@ use distdb_protocol::key::Key;
 use distdb_protocol::modes::Mode;
 use distdb_protocol::ops::compare::Conditions;
 use distdb_protocol::ops::keys::Put;
+use distdb_protocol::ops::permission::Permission;
 use distdb_protocol::ops::reply::{self, Item, Written};
 use distdb_protocol::ops::request::Request;
 use tempfile::TempDir;
@@ -39,6 +40,12 @@ pub(crate) struct EditArgs {
     key: OsString,
 }
 
+impl EditArgs {
+    pub(crate) fn needs(&self) -> Option<Vec<Permission>> {
+        Some(vec![Permission::to_change(arguments::key(&self.key).ok()?.as_str())])
+    }
+}
+
 pub(crate) fn edit(
     globals: &GlobalFlags,
     args: &EditArgs,
@@ -46,6 +53,7 @@ pub(crate) fn edit(
 ) -> Result<CliExitCode, CliError> {
     let key = arguments::key(&args.key)?;
     let mut client = CliNodeClient::new(globals)?;
+    client.declare_needs(args.needs().unwrap_or_default());
     let item = client.call::<reply::Get>(&Request::get(key.clone(), None))?.item;
     let mode = prefix_update::modes(&mut client)?.mode_of(key.as_str());
     if mode != Mode::Raft {

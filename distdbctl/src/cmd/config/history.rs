@@ -8,6 +8,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use clap::Args as ClapArgs;
 use distdb_protocol::key::Key;
+use distdb_protocol::ops::access::By;
 use distdb_protocol::ops::keys;
 use distdb_protocol::ops::reply::{self, Version};
 use distdb_protocol::ops::request::Request;
@@ -43,6 +44,13 @@ pub(crate) fn history(key: Key) -> PreparedRequest {
     })
 }
 
+fn author(By { user, agent_user, node, .. }: &By) -> String {
+    match agent_user {
+        Some(agent_user) => format!("{user}/{agent_user}@{node}"),
+        None => format!("{user}@{node}"),
+    }
+}
+
 fn cells(version: &Version) -> Result<Vec<Vec<u8>>, CliError> {
     let time = version.unix_ms.and_then(|ms| UNIX_EPOCH.checked_add(Duration::from_millis(ms)));
     let time = time.map(|time| humantime::format_rfc3339_millis(time).to_string());
@@ -50,7 +58,7 @@ fn cells(version: &Version) -> Result<Vec<Vec<u8>>, CliError> {
         version.revision.to_string(),
         version.kind.as_str().to_owned(),
         or_dash(time),
-        or_dash(version.by.as_ref().map(|by| format!("{}@{}", by.user, by.node))),
+        or_dash(version.by.as_ref().map(author)),
     ];
     let value = answer::value(&version.value, &version.value_b64)?;
     Ok(cells.into_iter().map(String::into_bytes).chain(value).collect())

@@ -11,6 +11,7 @@ use distdb_protocol::ops::compare::Conditions;
 use distdb_protocol::ops::failure::{ErrorCode, Failure};
 use distdb_protocol::ops::keys::{Delete, Moment, Put, Range, Selection};
 use distdb_protocol::ops::locks::LeaseShow;
+use distdb_protocol::ops::permission::{Permission, rule_for_span};
 use distdb_protocol::ops::reply::{self, Item};
 use distdb_protocol::ops::request::Request;
 
@@ -51,6 +52,17 @@ pub(crate) struct RevertArgs {
     when: AsOfFlags,
     #[command(flatten)]
     once: IdempotencyFlag,
+}
+
+impl RevertArgs {
+    pub(crate) fn needs(&self) -> Option<Vec<Permission>> {
+        let keys = if self.prefix.is_some() || self.bounds.are_given() {
+            rule_for_span(&self.bounds.select(self.prefix.as_deref(), "").ok()?.span)?
+        } else {
+            arguments::key(self.key.as_ref()?).ok()?.to_string()
+        };
+        Some(prefix_update::needs(keys, self.dry_run))
+    }
 }
 
 pub(crate) fn revert(

@@ -7,6 +7,7 @@ use distdb_protocol::clock::Dot;
 use distdb_protocol::clock::context::Context;
 use distdb_protocol::ops::conflict::{self, ConflictingKey, Sibling};
 use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::permission::Permission;
 use distdb_protocol::ops::request::Request;
 use distdb_protocol::ops::{keys, reply};
 
@@ -53,6 +54,14 @@ pub(crate) struct ResolveConflictArgs {
     /// Replace only the values in this context, from an earlier response
     #[arg(long, value_name = "TEXT", conflicts_with = "take")]
     pub(crate) context: Option<Context>,
+}
+
+impl ResolveConflictArgs {
+    /// Returns the permissions for `--take`, which reads the key first.
+    pub(crate) fn needs(&self) -> Option<Vec<Permission>> {
+        let key = self.take.and(arguments::key(&self.key).ok())?;
+        Some(vec![Permission::to_change(key.as_str())])
+    }
 }
 
 /// Parses `NODE:COUNTER`, the id of a write as `conflicts show` prints it beside each sibling.

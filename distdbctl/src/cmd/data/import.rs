@@ -33,6 +33,7 @@ use crate::connect::client::{CliNodeClient, decode};
 use crate::connect::pipeline::{
     self, InvalidInputLine, PipelineLineOutcome, PipelineReadOutcome, PipelineRequestSource, WINDOW,
 };
+use crate::connect::refusal;
 use crate::error::exit::CliExitCode;
 use crate::error::{CliError, CliErrorCode};
 use crate::flags::GlobalFlags;
@@ -82,9 +83,10 @@ pub(crate) fn import(
     let from = import.from.or(is_properties.then_some(ImportFormat::Properties));
     let is_text = matches!(from, Some(ImportFormat::Env | ImportFormat::Properties));
     let has_assignments = is_text || named_format == Some(ConfigFileFormat::Env);
+    let takes_binary = target.takes_binary;
     let new_reader = || {
         let mut entries = ImportEntries::new(prefix.clone(), import.partial);
-        entries.takes_binary = target.takes_binary;
+        entries.takes_binary = takes_binary;
         ImportDocumentReader::new(from, entries)
     };
     if !is_text {
@@ -117,7 +119,8 @@ pub(crate) fn import(
             output.note(&warning);
         }
     }
-    outcome?;
+    let needs = || import.needs().unwrap_or_else(|| precheck::needs(file, new_reader(), is_text));
+    outcome.map_err(|error| refusal::with_whole_hint(globals, error, needs))?;
     done.skipped += target.skipped();
     if let Some(why) = reader.incomplete().filter(|_| !import.partial) {
         let message = format!("the export is incomplete: {why}; {} keys were stored", done.stored);
@@ -217,11 +220,15 @@ impl ImportSummary {
             self.refusal.get_or_insert(error);
             return Ok(());
         }
-        Err(error.with_hint(format!(
+        let advice = format!(
             "{} earlier keys were stored, and up to {WINDOW} later ones may have been; import \
              again with --on-conflict overwrite, or with skip if the input has no sets",
             self.stored
-        )))
+        );
+        if refusal::lacks_rule(&error) {
+            return Err(CliError { message: format!("{error}; {advice}"), ..error });
+        }
+        Err(error.with_hint(advice))
     }
 }
 

@@ -21,7 +21,7 @@ use crate::error::{CliError, CliErrorCode};
 use crate::flags::arguments::duration;
 use crate::operands::flags::IdempotencyFlag;
 use crate::output::CliOutputStreams;
-use crate::output::answer::{CommandOutput, TextOutput};
+use crate::output::answer::{CommandOutput, TextOutput, or_dash};
 
 /// The subcommands of `lease`, which manage leases.
 #[derive(Debug, Subcommand)]
@@ -45,9 +45,13 @@ pub(crate) enum LeaseCommand {
         #[command(flatten)]
         binary: BinaryKeysFlag,
     },
-    /// List all leases
+    /// List the leases that you may revoke
     #[command(visible_alias = "ls")]
-    List,
+    List {
+        /// Also those of other users, with their owners; needs read for all keys
+        #[arg(long)]
+        all: bool,
+    },
     /// Renew a lease for its full TTL
     Renew {
         /// Its id
@@ -120,28 +124,33 @@ pub(crate) fn show_all(
     output.answer(&format_lease(all))
 }
 
-pub(crate) fn list() -> PreparedRequest {
-    PreparedRequest::new(Request::LeaseList(LeaseList::new()), |Leases { leases, .. }: Leases| {
-        format_leases(leases)
-    })
+pub(crate) fn list(all: bool) -> PreparedRequest {
+    let request = Request::LeaseList(LeaseList { all, ..LeaseList::new() });
+    PreparedRequest::new(request, move |Leases { leases, .. }| format_leases(leases, all))
 }
 
-fn format_leases(leases: Vec<reply::Lease>) -> CommandOutput<reply::Lease> {
-    let rows = leases.iter().map(row).collect();
-    CommandOutput::each(TextOutput::Table(&["lease", "ttl", "remaining", "keys"], rows), leases)
+fn format_leases(leases: Vec<reply::Lease>, shows_owner: bool) -> CommandOutput<reply::Lease> {
+    const COLUMNS: &[&str] = &["lease", "ttl", "remaining", "keys", "owner"];
+    let columns = &COLUMNS[..COLUMNS.len() - usize::from(!shows_owner)];
+    let rows = leases.iter().map(|lease| {
+        let owner = shows_owner.then(|| or_dash(lease.owner.as_ref()));
+        row(lease).into_iter().chain(owner).collect()
+    });
+    CommandOutput::each(TextOutput::Table(columns, rows.collect()), leases)
 }
 
 /// Lists all pages of leases.
 pub(crate) fn list_all(
     client: &mut CliNodeClient,
+    all: bool,
     output: &mut CliOutputStreams,
 ) -> Result<CliExitCode, CliError> {
     let mut leases = Vec::new();
-    client.pages(list().request, |_, page: Leases| {
+    client.pages(list(all).request, |_, page: Leases| {
         leases.extend(page.leases);
         Ok(())
     })?;
-    output.answer(&format_leases(leases))
+    output.answer(&format_leases(leases, all))
 }
 
 fn row(lease: &reply::Lease) -> Vec<String> {

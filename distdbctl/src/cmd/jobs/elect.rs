@@ -3,8 +3,9 @@
 use std::ffi::OsString;
 
 use clap::Args as ClapArgs;
-use distdb_protocol::client::lock::LockSpec;
+use distdb_protocol::client::lock::{self, LockSpec};
 use distdb_protocol::ops::locks::Sharing;
+use distdb_protocol::ops::permission::Permission;
 
 use crate::cmd::jobs::leader;
 use crate::cmd::jobs::locking::flags::LockClaimFlags;
@@ -39,6 +40,17 @@ pub(crate) struct ElectArgs {
     /// /dev/null ends
     #[arg(last = true, value_name = "CMD")]
     pub(crate) command: Vec<OsString>,
+}
+
+impl ElectArgs {
+    pub(crate) fn needs(&self) -> Option<Vec<Permission>> {
+        let name = arguments::key(&self.name).ok()?;
+        Some(if self.observe {
+            vec![Permission::to_read(name.as_str())]
+        } else {
+            lock::needs(&name)
+        })
+    }
 }
 
 pub(crate) fn elect(

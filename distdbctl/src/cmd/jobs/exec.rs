@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use clap::Args as ClapArgs;
 use distdb_protocol::client::prefix::folder_of;
+use distdb_protocol::ops::permission::Permission;
 use nix::sys::signal::Signal;
 
 use crate::cmd::jobs::exec::command::RestartableCommand;
@@ -63,6 +64,14 @@ pub(crate) struct ExecArgs {
     command: Vec<OsString>,
 }
 
+impl ExecArgs {
+    pub(crate) fn needs(&self) -> Option<Vec<Permission>> {
+        let variables = Permission::to_read(folder_of(&self.prefix.read().ok()?));
+        let of_rollout = self.rollout.iter().flat_map(|name| crate::rollout::needs(name));
+        Some([variables].into_iter().chain(of_rollout).collect())
+    }
+}
+
 /// If the user's command fails within this time after `exec --restart` gave it new environment
 /// variables, `exec` warns that the change is the likely cause.
 const EARLY_FAILURE_MAX: Duration = Duration::from_secs(15);
@@ -86,7 +95,8 @@ pub(crate) fn exec(
         child::warn_of_notify_socket(output);
     }
     let connect = if args.rollout.is_some() { CliNodeClient::lasting } else { CliNodeClient::new };
-    let mut snapshot = updates::read(connect(globals)?, &prefix, args.first_read)?;
+    let needs = args.needs().unwrap_or_default();
+    let mut snapshot = updates::read(connect(globals)?, &prefix, args.first_read, needs)?;
     snapshot.refuse_binary_variables(&prefix)?;
     if let Some(name) = &args.rollout {
         return rollout::run(globals, args, name, &prefix, snapshot, output);

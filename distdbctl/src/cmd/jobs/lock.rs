@@ -6,9 +6,10 @@ mod withdrawable_claim;
 use std::ffi::{OsStr, OsString};
 
 use clap::Args as ClapArgs;
-use distdb_protocol::client::lock::LockSpec;
+use distdb_protocol::client::lock::{self, LockSpec};
 use distdb_protocol::identity::LeaseId;
 use distdb_protocol::ops::locks::Sharing;
+use distdb_protocol::ops::permission::Permission;
 
 use crate::cmd::jobs::locking::flags::LockClaimFlags;
 use crate::cmd::jobs::locking::{hold, host_and_pid, refuse_dashes_without_command};
@@ -54,6 +55,10 @@ pub(crate) struct LockArgs {
 }
 
 impl LockArgs {
+    pub(crate) fn needs(&self) -> Option<Vec<Permission>> {
+        Some(lock::needs(&arguments::key(&self.name).ok()?))
+    }
+
     /// Whether the user gave neither a command nor a `--lease` to hold the lock for, so that `lock`
     /// would keep the lock until stdin ends.
     fn has_no_holder(&self) -> bool {

@@ -6,9 +6,10 @@ use std::time::{Duration, SystemTime};
 use clap::Args as ClapArgs;
 use distdb_client::raw::Clock;
 use distdb_protocol::client::driver::run_blocking;
-use distdb_protocol::client::lock::LockSpec;
+use distdb_protocol::client::lock::{self, LockSpec};
 use distdb_protocol::client::once::{self, Decision, Holder, Once};
 use distdb_protocol::ops::locks::Sharing;
+use distdb_protocol::ops::permission::Permission;
 
 use crate::cmd::jobs::locking::flags::LockClaimFlags;
 use crate::cmd::jobs::locking::supervised_child::ChildOutcome;
@@ -45,6 +46,13 @@ pub(crate) struct OnceArgs {
     pub(crate) command: Vec<OsString>,
 }
 
+impl OnceArgs {
+    pub(crate) fn needs(&self) -> Option<Vec<Permission>> {
+        let name = once::lock_name(&self.name).ok()?;
+        Some(if self.force { lock::needs(&name) } else { once::needs(&name) })
+    }
+}
+
 pub(crate) fn once(
     globals: &GlobalFlags,
     once: &OnceArgs,
@@ -79,7 +87,7 @@ pub(crate) fn once(
 
 fn done_before_lock(call: &Once, lock: &mut LockRequest<'_>) -> Result<Option<String>, CliError> {
     let deadline = Deadline::after(lock.acquire.request_timeout(Clock::Boot.now()));
-    let read = lock.client.call_until(&call.record_request(), deadline).map_err(Into::into);
+    let read = lock.client.send_until(call.record_request(), deadline).map_err(Into::into);
     Ok(call.done_before_lock(read, &mut lock.acquire, Clock::Boot.now())?)
 }
 

@@ -60,7 +60,7 @@ struct PushDriver {
 
 impl Driver for PushDriver {
     async fn send(&mut self, call: Call) -> Result<Vec<u8>, Error> {
-        let outcome = self.client.call_raw(&call.request, call.once.as_ref());
+        let outcome = self.client.call_in_session(call);
         self.error_code = outcome.as_ref().err().map(|error| error.code);
         Ok(outcome?)
     }

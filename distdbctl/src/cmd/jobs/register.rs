@@ -17,8 +17,9 @@ use std::{io, thread};
 
 use clap::Args as ClapArgs;
 use distdb_protocol::client::Patience;
-use distdb_protocol::client::leased_key::service_key;
+use distdb_protocol::client::leased_key::{self, service_key};
 use distdb_protocol::client::retry::Awaits;
+use distdb_protocol::ops::permission::Permission;
 use distdb_protocol::ops::request::Request;
 use distdb_protocol::ops::status::Hello;
 use nix::errno::Errno;
@@ -81,6 +82,14 @@ pub(crate) struct RegisterArgs {
     /// The command of the service
     #[arg(last = true, required = true, value_name = "CMD")]
     pub(crate) command: Vec<OsString>,
+}
+
+impl RegisterArgs {
+    /// Returns the permissions of an instance on any machine.
+    pub(crate) fn needs(&self) -> Option<Vec<Permission>> {
+        let instance = self.instance.as_deref().unwrap_or("any");
+        Some(leased_key::needs(&service_key(&self.name, instance).ok()?))
+    }
 }
 
 /// With `--start-anyway`, how long to wait for the daemon before starting the service without it.

@@ -49,7 +49,7 @@ pub(crate) fn render(
     let signals = runner.signals;
     let mut render_loop = RenderLoop {
         args,
-        content: RenderContent::new(args, template, keys, signals),
+        content: RenderContent::new(globals, args, template, keys, signals),
         target,
         hooks: RenderHooks::new(runner, args.command_timeout, output.style()),
         signals,

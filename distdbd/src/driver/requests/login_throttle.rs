@@ -41,7 +41,7 @@ impl LoginThrottle {
         let Some(caller) = call.user.as_ref().filter(|_| is_limited) else {
             return Ok(());
         };
-        let pair = (caller.actor.user().to_owned(), user.clone());
+        let pair = (caller.actor.user_or_role().to_owned(), user.clone());
         let debt = self.0.get(&pair).map_or(Duration::ZERO, |end| now.max(*end).since(now));
         if debt + INTERVAL > BURST * INTERVAL {
             let failure = Failure::new(ErrorCode::Overloaded, "too many logins have failed");

@@ -11,6 +11,7 @@ use crate::client::queue::idle_worker::IdleQueueWorker;
 use crate::client::queue::job::{Job, JobOptions, LeaseState};
 use crate::client::queue::kept_places::Place;
 use crate::client::queue::position::IdleWorkerAction;
+use crate::client::queue::take_needs;
 use crate::client::watch::{Event, Watches};
 use crate::client::{Error, Patience, Policy, decode};
 use crate::identity::LeaseId;
@@ -333,8 +334,8 @@ impl Take {
         let (call, sent) = match self.open_take.take() {
             Some(open_take) => open_take,
             None => {
-                let request = self.take_request(overtaken);
-                (Call { tag: driver.request_id(), ..Call::new(request) }, driver.lease_clock())
+                let call = Call::new(self.take_request(overtaken)).needing(take_needs(&self.queue));
+                (Call { tag: driver.request_id(), ..call }, driver.lease_clock())
             }
         };
         self.open_take = call.tag.is_some().then(|| (call.clone(), sent));

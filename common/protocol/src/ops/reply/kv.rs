@@ -75,6 +75,7 @@ struct KeyVersionFields {
     version: Option<u64>,
     node: Option<String>,
     user: Option<String>,
+    agent_user: Option<String>,
     uid: Option<u32>,
     unix_ms: Option<u64>,
 }
@@ -84,7 +85,8 @@ impl From<KeyVersionFields> for KeyVersion {
         let KeyVersionFields { key, kind, revision, value, value_b64, version, unix_ms, .. } =
             fields;
         let author = fields.node.zip(fields.user).zip(fields.uid);
-        let by = author.map(|((node, user), uid)| By { node, user, uid });
+        let agent_user = fields.agent_user;
+        let by = author.map(|((node, user), uid)| By { node, user, uid, agent_user });
         Self { key, version: Version { kind, revision, value, value_b64, version, by, unix_ms } }
     }
 }

@@ -29,6 +29,11 @@ pub enum Need {
     Parts,
     /// Needs the `admin` right, unless users ask about their own permissions.
     Oneself,
+    /// Needs the `read` right for all keys, or on an agent, the `admin` right.
+    Look,
+    /// Needs the `admin` right. With `activity`, the `read` right for all keys is enough, except on
+    /// an agent.
+    Report,
     /// Needs the `admin` right.
     Admin,
     /// Setting a member's client URLs needs the `write` right for `distdb/client-urls`. Grant that

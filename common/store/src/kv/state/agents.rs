@@ -109,6 +109,6 @@ impl State {
 /// Returns the name and the role of the agent through which `actor` connected; `None` if it did not
 /// connect through an agent.
 fn agent_of(actor: &Actor) -> Option<(NodeName, NodeName)> {
-    let (_, user, node) = actor.parts()?;
-    Some((node.parse().ok()?, user.strip_prefix(ROLE)?.parse().ok()?))
+    let (_, _, node) = actor.parts()?;
+    Some((node.parse().ok()?, actor.user_or_role().strip_prefix(ROLE)?.parse().ok()?))
 }

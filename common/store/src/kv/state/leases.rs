@@ -27,7 +27,7 @@ impl State {
             None => self.unused_lease_id(step.index),
         };
         self.check_lease_limit()?;
-        self.leases.grant(lease, ttl_ms, self.log_ms, false, step.owner.cloned());
+        self.leases.grant(lease, ttl_ms, self.log_ms, false, self.lease_owner(step));
         if is_unlogged {
             self.leases.keep_unlogged(lease, step.index);
         }
@@ -44,7 +44,7 @@ impl State {
     ) -> Result<LeaseId, Refused> {
         self.check_lease_limit()?;
         let lease = self.unused_lease_id(step.index);
-        self.leases.grant(lease, ttl_ms, self.log_ms, is_own, step.owner.cloned());
+        self.leases.grant(lease, ttl_ms, self.log_ms, is_own, self.lease_owner(step));
         Ok(lease)
     }
 

@@ -1,3 +1,4 @@
+mod access;
 mod adapter;
 mod invariants;
 mod oracle;

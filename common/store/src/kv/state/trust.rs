@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use distdb_protocol::access::{Actor, RULES_MAX, Right, Rules, STRICT_VERSION, WHO_BYTES_MAX};
+use distdb_protocol::access::{
+    AccessRule, Actor, PACKAGED_GROUP, RULES_MAX, Right, Rules, STRICT_VERSION, WHO_BYTES_MAX,
+};
 use distdb_protocol::identity::{InvitationId, LeaseId};
 use distdb_protocol::invitation::{INVITATION_BYTES_MAX, Invitation, Verifier};
 use distdb_protocol::ops::access::{Allow, Disallow};
@@ -17,6 +19,13 @@ use distdb_protocol::term::Stamp;
 use crate::kv::outcome::{Distrust, Outcome, Refused};
 use crate::kv::secrets;
 use crate::kv::state::{EntryApplyContext, State};
+
+/// The Unix user of the package's DNS server.
+const DNS_USER: &str = "distdb-dns";
+
+/// The cluster version at which a cluster from before [`STRICT_VERSION`] gets a rule for
+/// [`DNS_USER`].
+const DNS_RULE_VERSION: u32 = 7;
 
 impl State {
     pub(super) fn invite(
@@ -88,18 +97,38 @@ impl State {
     /// Applies a configuration entry with the cluster version `version`.
     ///
     /// A new cluster gets a rule for the DNS server. If an existing one reaches the version at
-    /// which rules always apply, and has none for users, `admins` keep their access.
+    /// which rules always apply, and has none for users, `admins` keep their access. At
+    /// version 7, an older cluster gets the DNS server's rule too.
     pub fn enter_version(&mut self, version: u32, admins: &[String]) {
         let before = self.agents.cluster_version();
         self.set_cluster_version(version);
-        if before >= STRICT_VERSION || version < STRICT_VERSION {
-            return;
-        }
-        if before == 0 {
-            Arc::make_mut(&mut self.rules).allow("distdb-dns", &[Right::Read], "services/");
-        } else {
+        let reaches = |threshold| before < threshold && threshold <= version;
+        if reaches(STRICT_VERSION) && before == 0 {
+            self.allow_dns();
+        } else if reaches(STRICT_VERSION) {
             self.keep_open_to(admins);
         }
+        if reaches(DNS_RULE_VERSION) {
+            self.keep_open_to_dns();
+        }
+    }
+
+    /// Gives the DNS server a rule of its own, if it has none and depends on that of
+    /// [`PACKAGED_GROUP`]. That group's rule can then be removed. Returns whether it was added.
+    pub fn keep_open_to_dns(&mut self) -> bool {
+        let is_groups_admin =
+            |rule: AccessRule| rule.who == PACKAGED_GROUP && rule.rights.contains(&Right::Admin);
+        let is_added = !self.rules.names(DNS_USER)
+            && self.rules.len() < RULES_MAX
+            && self.rules.rows().any(is_groups_admin);
+        if is_added {
+            self.allow_dns();
+        }
+        is_added
+    }
+
+    fn allow_dns(&mut self) {
+        Arc::make_mut(&mut self.rules).allow(DNS_USER, &[Right::Read], "services/");
     }
 
     /// Grants `admin` to `admins`, unless a rule names a local user or group. Without such a rule,
@@ -160,7 +189,15 @@ impl State {
 
     pub(super) fn owns(&self, actor: Option<&Actor>, lease: Option<LeaseId>) -> bool {
         let lease = lease.and_then(|id| self.leases.get(id));
-        lease.is_none_or(|lease| lease.owner.as_ref().map(Actor::user) == actor.map(Actor::user))
+        lease.is_none_or(|lease| match (actor, &lease.owner) {
+            (Some(actor), Some(owner)) => actor.may_use_lease_of(owner.user()),
+            (actor, owner) => actor.is_none() && owner.is_none(),
+        })
+    }
+
+    /// Returns the owner of a lease that the command of `step` creates.
+    pub(super) fn lease_owner(&self, step: &EntryApplyContext<'_>) -> Option<Actor> {
+        step.owner.map(|actor| self.rules.lease_owner(actor))
     }
 
     /// The approximate size of invitations, agents and rules, in bytes.

@@ -4,6 +4,7 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::{Args as ClapArgs, ValueEnum};
+use distdb_protocol::ops::permission::Permission;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct ImportArgs {
@@ -21,6 +22,14 @@ pub(crate) struct ImportArgs {
     /// Prepend this to each key, such as app/
     #[arg(long)]
     pub(crate) prefix: Option<OsString>,
+}
+
+impl ImportArgs {
+    /// Returns the permissions for `--prefix`. Without that flag, they depend on the input.
+    pub(crate) fn needs(&self) -> Option<Vec<Permission>> {
+        let prefix = self.prefix.as_ref()?.to_str().filter(|prefix| !prefix.is_empty())?;
+        Some(vec![Permission::to_change(prefix)])
+    }
 }
 
 /// The formats that `import` reads.

@@ -15,6 +15,7 @@ use crate::cmd::data::watch::{WatchRequestSpec, check_reached};
 use crate::connect::client::{CliNodeClient, Deadline, decode};
 use crate::connect::omissions;
 use crate::connect::outage::OutageReporter;
+use crate::connect::refusal;
 use crate::error::{CliError, CliErrorCode, LocalErrorCode};
 use crate::output::CliOutputStreams;
 
@@ -176,6 +177,8 @@ fn with_resume_hint(error: CliError, resume: Option<u64>, spec: &WatchRequestSpe
         format!("resume with --from {resume}")
     };
     let hint = match &error.hint {
+        // A command that grants a permission must end its line, so that it can be copied.
+        Some(hint) if refusal::lacks_rule(&error) => format!("{go_on}; {hint}"),
         Some(hint) => format!("{hint}; {go_on}"),
         None => go_on,
     };

@@ -137,7 +137,6 @@ pub(super) fn run(
     if let Some(note) = note {
         output.note(&note);
     }
-    store.check_permissions()?;
     let changes = KeyChangeWatcher::new(globals, store.to_watch()?)?;
     let variables = own.variables.clone()?;
     let lock_name = store.key("lock")?;

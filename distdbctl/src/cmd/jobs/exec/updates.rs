@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use distdb_protocol::key::Key;
 use distdb_protocol::ops::keys::Selection;
+use distdb_protocol::ops::permission::Permission;
 use distdb_protocol::ops::request::Request;
 use nix::sys::eventfd::{EfdFlags, EventFd};
 
@@ -26,13 +27,16 @@ pub(super) const SETTLE: Duration = Duration::from_millis(300);
 /// The pause before retrying after the keys could not be read.
 pub(super) const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
-/// Reads all keys with the prefix. Those in raft mode are read at a single revision.
+/// Reads all keys with the prefix. Those in raft mode are read at a single revision. Fails
+/// unless the user has all of `needs`.
 pub(super) fn read(
     mut client: CliNodeClient,
     prefix: &str,
     freshness: FirstReadFlags,
+    needs: Vec<Permission>,
 ) -> Result<LazyKeyValueSnapshot, CliError> {
     let hello = client.call(&Request::Hello)?;
+    client.declare_needs(needs);
     let mut snapshot = LazyKeyValueSnapshot::new(client, &hello).with_freshness(freshness);
     snapshot.read(&Selection::Prefix(prefix.to_owned()))?;
     Ok(snapshot)

@@ -12,7 +12,7 @@ use crate::connect::client::{CliNodeClient, Deadline};
 
 impl Driver for CliNodeClient {
     async fn send(&mut self, call: Call) -> Result<Vec<u8>, Error> {
-        Ok(self.call_with_id(&call.request, call.once.as_ref(), call.tag)?)
+        Ok(self.call_in_session(call)?)
     }
 
     async fn status(&mut self) -> Result<Status, Error> {

@@ -4,7 +4,8 @@ use std::ffi::OsString;
 use std::time::Duration;
 
 use clap::{Args as ClapArgs, Subcommand};
-use distdb_protocol::client::queue::DELAY_MIN;
+use distdb_protocol::client::queue::{self, DELAY_MIN, QueueKeys};
+use distdb_protocol::ops::permission::Permission;
 
 use crate::flags::arguments::{duration_or_zero, ttl};
 use crate::flags::job_flags::name;
@@ -23,6 +24,17 @@ pub(crate) enum QueueCommand {
         #[arg(value_parser = name)]
         name: String,
     },
+}
+
+impl QueueCommand {
+    pub(crate) fn needs(&self) -> Option<Vec<Permission>> {
+        let keys = |name| QueueKeys::named(name).ok();
+        Some(match self {
+            Self::Push(push) => queue::push_needs(&keys(&push.name)?),
+            Self::Take(take) => queue::take_needs(&keys(&take.name)?),
+            Self::List { name } => vec![Permission::to_read(keys(name)?.prefix())],
+        })
+    }
 }
 
 #[derive(Debug, ClapArgs)]

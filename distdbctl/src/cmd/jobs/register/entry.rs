@@ -15,6 +15,7 @@ use distdb_protocol::ops::failure::ErrorCode;
 use distdb_protocol::value::Value;
 
 use crate::connect::client::{CliNodeClient, Deadline};
+use crate::connect::refusal;
 use crate::error::CliError;
 use crate::output::CliOutputStreams;
 use crate::process::waiting;
@@ -102,7 +103,10 @@ impl ServiceEntry {
                 (Err(error), false) => {
                     let advice = if leased_key::is_taken(error) { COLLISION_ADVICE } else { "" };
                     let error = CliError::from(error.clone());
-                    output.note(&format!("can't update {}: {error}{advice}; retrying", self.key));
+                    let grant = error.hint.as_ref().filter(|_| refusal::lacks_rule(&error));
+                    let grant = grant.map(|hint| format!("; {hint}")).unwrap_or_default();
+                    let key = &self.key;
+                    output.note(&format!("can't update {key}: {error}{advice}; retrying{grant}"));
                 }
                 (Ok(()), true) => output.note(&format!("{} is up to date again", self.key)),
                 (Ok(()), false) | (Err(_), true) => {}
@@ -123,8 +127,8 @@ impl ServiceEntry {
 
     fn update(&mut self, goal: Goal) -> Result<(), Error> {
         let timeout = self.request_timeout();
-        self.driver.update(goal, |request| {
-            let reply = self.client.call_until(&request, Deadline::after(timeout))?;
+        self.driver.update(goal, |call| {
+            let reply = self.client.send_until(call, Deadline::after(timeout))?;
             Ok(reply.result.expect("a success has a result"))
         })
     }

@@ -2,6 +2,7 @@
 
 use std::time::Instant;
 
+use distdb_protocol::ops::keys::Selection;
 use distdb_protocol::ops::request::Request;
 use distdb_protocol::ops::status::Hello;
 
@@ -10,13 +11,16 @@ use crate::cmd::jobs::render::RETRY_PAUSES;
 use crate::cmd::jobs::render::flags::RenderArgs;
 use crate::cmd::jobs::render::template_file::TemplateFile;
 use crate::connect::change_watcher::ChangeWaitOutcome;
+use crate::connect::refusal;
 use crate::error::CliError;
+use crate::flags::GlobalFlags;
 use crate::output::CliOutputStreams;
 use crate::process::signals::UnixSignalReader;
 use crate::template::render_error::RenderError;
 
 /// Follows the two inputs of `render`: the keys, and the template, which SIGHUP reloads.
 pub(super) struct RenderContent<'a> {
+    globals: &'a GlobalFlags,
     args: &'a RenderArgs,
     template: TemplateFile,
     keys: KeyFollower,
@@ -32,12 +36,14 @@ pub(super) struct RenderContent<'a> {
 
 impl<'a> RenderContent<'a> {
     pub(super) fn new(
+        globals: &'a GlobalFlags,
         args: &'a RenderArgs,
         template: TemplateFile,
         keys: KeyFollower,
         signals: &'static UnixSignalReader,
     ) -> Self {
         Self {
+            globals,
             args,
             template,
             keys,
@@ -57,7 +63,7 @@ impl<'a> RenderContent<'a> {
         if self.signals.ending().is_none() && std::mem::take(&mut self.has_unreported_change) {
             return Ok(ChangeWaitOutcome::Changed);
         }
-        self.keys.wait(until, self.signals, output)
+        self.keys.wait(until, self.signals, output).map_err(|error| self.explain(error, None))
     }
 
     /// Loads the template again if SIGHUP has arrived. Returns whether it has arrived.
@@ -86,11 +92,18 @@ impl<'a> RenderContent<'a> {
         if !self.was_filled && filled.is_ok() {
             snapshot.note_omitted(output);
         }
-        if !matches!(filled, Err(RenderError::Read(_))) {
-            self.was_filled = true;
-            self.keys.keep(snapshot);
+        if let Err(RenderError::Read(error)) = filled {
+            return Err(RenderError::Read(self.explain(error, snapshot.unread())));
         }
+        self.was_filled = true;
+        self.keys.keep(snapshot);
         filled
+    }
+
+    /// If a read was denied, makes its hint name all the template's keys. They are not checked in
+    /// advance, because a machine may never take the branch that reads a forbidden key.
+    fn explain(&self, error: CliError, unread: Option<&Selection>) -> CliError {
+        refusal::with_whole_hint(self.globals, error, || self.template.needs(unread))
     }
 
     /// Whether [`Self::wait`] has a change to report.

@@ -1,5 +1,6 @@
 //! Loads the template file of `render`, in the plain language or in Jinja.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt;
@@ -7,6 +8,7 @@ use std::os::unix::fs::MetadataExt;
 use distdb_protocol::identity::NodeName;
 use distdb_protocol::ops::failure::{ErrorCode, Failure};
 use distdb_protocol::ops::keys::Selection;
+use distdb_protocol::ops::permission::Permission;
 
 use crate::cmd::jobs::render::flags::RenderArgs;
 use crate::cmd::jobs::render::plain_template::PlainTemplate;
@@ -87,6 +89,20 @@ impl TemplateFile {
             TemplateLanguage::Plain(template) => template.selections(),
             TemplateLanguage::Jinja(_) => Vec::new(),
         }
+    }
+
+    /// Returns the permissions for all keys that the template spells out, and for `computed`.
+    pub(super) fn needs(&self, computed: Option<&Selection>) -> Vec<Permission> {
+        let literal = match &self.language {
+            TemplateLanguage::Plain(template) => template.selections(),
+            TemplateLanguage::Jinja(jinja) => jinja.literal_selections(),
+        };
+        let selections = BTreeSet::from_iter(computed.into_iter().chain(&literal));
+        let needs = selections.into_iter().map(|selection| match selection {
+            Selection::Key(key) => Permission::to_read(key.as_str()),
+            Selection::Prefix(prefix) => Permission::to_read(prefix),
+        });
+        needs.collect()
     }
 
     /// Renders the template, reading its keys through `snapshot`. Returns the text, and `snapshot`,

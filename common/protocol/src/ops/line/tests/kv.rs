@@ -255,7 +255,7 @@ fn any_look_back() -> impl Strategy<Value = Request> {
         (any_lease(), prop::option::of("[a-z]{1,3}"))
             .prop_map(|(lease, start)| Request::LeaseShow(LeaseShow { lease, start })),
         prop::option::of(any_lease())
-            .prop_map(|start| Request::LeaseList(LeaseList { read: None, start })),
+            .prop_map(|start| Request::LeaseList(LeaseList { start, ..LeaseList::new() })),
         (any_key(), number(), any_read()).prop_map(|(name, after, read)| Request::Leader(Leader {
             name,
             after,

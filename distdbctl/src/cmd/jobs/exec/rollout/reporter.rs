@@ -127,7 +127,7 @@ impl ProcessKey {
     }
 
     fn update(&mut self, goal: Goal) -> Result<(), CliError> {
-        Ok(self.key.update(goal, |request| Ok(call(&mut self.client, &request)?))?)
+        Ok(self.key.update(goal, |step| Ok(call(&mut self.client, &step.request)?))?)
     }
 
     /// Warns if another process uses the same `--rollout` name for a different key prefix. After
