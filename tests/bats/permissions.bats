@@ -206,9 +206,17 @@ has_only_its_own_rule() {
     one_round 'read,write queue/new/' queue push new item
     one_round 'read,write queue/new.failed/ queue/new/' queue take new --ttl $ttl -- touch open/ran
     refute ctl access allow role:web/nobody read
+    ctl access allow role:web read watched
+    ctl put watched before
+    background setpriv --reuid nobody distdbctl --node fresh watch watched --initial >seen
+    eventually grep -q before seen
     ctl backup saved
     ctl upgrade finalize
     ctl access allow role:web/nobody read
+    # A watch from before the raise gets its user's rule too.
+    ctl access remove role:web
+    ctl put watched after
+    eventually grep -q after seen
     start_node copy --restore saved
     wait_for copy leader
     for DISTDB_NODE in restored copy; do

@@ -192,6 +192,17 @@ impl User {
         Self { actor, names, is_privileged: false }
     }
 
+    /// Returns a copy of this user of an agent that log entries and hints name by its role alone.
+    /// It keeps its other names, so that a watch still gets the rules that are added for it later.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn named_by_role(&self) -> Self {
+        let actor = self.actor.as_role();
+        let mut names = self.names.clone();
+        names.sort_by_key(|name| name.as_str() != actor.user());
+        Self { actor, names, is_privileged: self.is_privileged }
+    }
+
     /// Returns `role:ROLE/` if this user has the rules of all users of that role.
     fn all_users_of_role(&self) -> Option<&str> {
         let last = self.names.last()?;

@@ -81,7 +81,7 @@ impl OpenReadAccessTracker {
 }
 
 impl Node {
-    /// Makes a user on an agent act as its role alone, until the cluster has reached the version
+    /// Makes a user on an agent act under its role's name, until the cluster reaches the version
     /// whose members all tell these users apart. Call this before anything else looks at the user.
     pub fn settle_user(&self, call: &mut Call) {
         let version = self.raft().map_or(0, Raft::applied_version);
@@ -89,7 +89,7 @@ impl Node {
             && let Some(user) =
                 call.user.as_mut().filter(|user| user.is_role() && user.names.len() > 1)
         {
-            *user = Arc::new(User::of_role(user.actor.as_role()));
+            *user = Arc::new(user.named_by_role());
         }
     }
 

@@ -110,6 +110,8 @@ proptest! {
         let is_named = names[0] == names[1] && !names[1].contains('/');
         let is_meant = roles[0] == roles[1] && (is_named || is_privileged);
         prop_assert_eq!(rules.give(&user, Right::Read, "k"), is_meant);
+        prop_assert_eq!(rules.give(&user.named_by_role(), Right::Read, "k"), is_meant);
+        prop_assert_eq!(user.named_by_role().name().to_owned(), format!("role:{}", roles[1]));
         prop_assert!(!rules.give(&User::of_role(user.actor.as_role()), Right::Read, "k"));
     }
 }
