@@ -3,6 +3,7 @@
 //!
 //! - [`stderr`] writes lines without blocking the program for long.
 //! - [`signals`] lets signals terminate process 1 of a container like any other process.
+//! - [`privacy`] keeps other users from reading an output file with secrets.
 //!
 //! The feature `server` adds these modules:
 //!
@@ -18,6 +19,7 @@ pub mod huge_pages;
 pub mod logging;
 #[cfg(feature = "server")]
 pub mod metrics;
+pub mod privacy;
 #[cfg(feature = "server")]
 pub mod probes;
 #[cfg(feature = "server")]

@@ -1,28 +1,14 @@
 //! Keeps other users from reading secrets in a file that the shell has created for the output.
 
-use std::fs::{File, Permissions};
-use std::io;
 use std::os::fd::AsFd;
-use std::os::unix::fs::{MetadataExt, PermissionsExt};
+
+use distdb_service::privacy;
 
 use crate::error::{CliError, LocalErrorCode};
 
-/// If `output` is a file that other users can read, gives it mode 0600. Call this before writing a
-/// secret, a token or all keys. A file that was given to another group, such as the daemon's, may
-/// stay readable by that group.
+/// Calls [`privacy::make_private`], and gives its failure a hint and an exit code.
 pub(crate) fn make_private(output: impl AsFd) -> Result<(), CliError> {
-    let restrict = || {
-        let file = File::from(output.as_fd().try_clone_to_owned()?);
-        let metadata = file.metadata()?;
-        let others = if metadata.gid() == nix::unistd::getegid().as_raw() { 0o077 } else { 0o007 };
-        if metadata.is_file() && metadata.mode() & others != 0 {
-            file.set_permissions(Permissions::from_mode(0o600))?;
-        }
-        Ok(())
-    };
-    restrict().map_err(|error: io::Error| {
-        let message = format!("others can read the output, and its mode can't change: {error}");
-        CliError::new(LocalErrorCode::Output, message)
-            .with_hint("write to a new file, after umask 077")
+    privacy::make_private(output).map_err(|error| {
+        CliError::new(LocalErrorCode::Output, error.to_string()).with_hint(privacy::HINT)
     })
 }

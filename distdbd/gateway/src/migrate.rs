@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::{Context, Result};
+use distdb_service::privacy;
 use distdb_store::backup::Contents;
 use tempfile::NamedTempFile;
 
@@ -152,6 +153,8 @@ fn code_of(error: &anyhow::Error) -> u8 {
 impl BackupTarget {
     fn open(path: &Path) -> io::Result<Self> {
         if path == Path::new("-") {
+            let with_hint = |error| io::Error::other(format!("{error}; {}", privacy::HINT));
+            privacy::make_private(io::stdout()).map_err(with_hint)?;
             return Ok(Self::Stream(Box::new(io::stdout())));
         }
         if path.metadata().is_ok_and(|metadata| !metadata.is_file()) {
