@@ -78,6 +78,8 @@ pub struct Model {
     pub author: Author,
     /// The cluster version.
     pub version: u32,
+    /// What is added to `index` to get the id of a new lease.
+    pub lease_id_base: u64,
     turns: Vec<GrantEvent>,
 }
 
@@ -99,6 +101,7 @@ impl Default for Model {
             index: 0,
             author: Author::default(),
             version: 0,
+            lease_id_base: 0,
             turns: Vec::new(),
         }
     }

@@ -22,7 +22,7 @@ impl Model {
         ttl_ms: u64,
         is_own: bool,
     ) -> Result<LeaseId, Refused> {
-        let mut free = LeaseId(self.index);
+        let mut free = LeaseId(self.lease_id_base + self.index);
         while self.leases.contains_key(&free) {
             free.0 = free.0.wrapping_add(NAME_STEP);
         }

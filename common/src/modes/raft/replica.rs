@@ -453,6 +453,9 @@ impl Replica {
         self.reserve_seat(index, payload);
         self.forget_urls(payload);
         if let Payload::Configuration(members) = payload {
+            if let Some((founder, _)) = members.members().next() {
+                self.state.begin_lease_ids(members.version(), founder);
+            }
             self.state.enter_version(members.version(), members.admins());
             self.journal.adopt_rules(&self.state);
         }

@@ -85,6 +85,9 @@ pub struct State {
     /// The time in milliseconds on the clock that leaders write into log entries. Leases expire by
     /// this clock. It never goes back, and stops while there is no leader.
     pub log_ms: u64,
+    /// What is added to a log index to get the id of a new lease; see [`Self::begin_lease_ids`].
+    /// It is not in backups, because a restored cluster's indexes follow the clock.
+    pub lease_id_base: u64,
     /// When a backup was last reported as stored, in milliseconds since 1970.
     pub backup_ms: Option<u64>,
     /// The client URLs of the members' etcd gateways. Like the membership, they are not in backups.
@@ -130,6 +133,7 @@ impl State {
             rules: Arc::default(),
             revision: 1,
             log_ms: 0,
+            lease_id_base: 0,
             backup_ms: None,
             client_urls: OrdMap::new(),
         }

@@ -221,9 +221,13 @@ impl CommittedLedger {
             let urls = self.state.client_urls.clone().into_iter();
             self.state.client_urls = urls.filter(|(id, _)| members.get(*id).is_some()).collect();
             self.version = members.version();
+            if let Some((founder, _)) = members.members().next() {
+                self.state.begin_lease_ids(members.version(), founder);
+            }
             self.state.enter_version(members.version(), members.admins());
             if let Some(model) = &mut self.model {
                 model.version = members.version();
+                model.lease_id_base = self.state.lease_id_base;
             }
         }
         let state_hash = self.state.hash();

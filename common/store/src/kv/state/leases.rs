@@ -1,8 +1,11 @@
 //! Commands about leases.
 
-use distdb_protocol::identity::LeaseId;
+use std::ops::Range;
+
+use distdb_protocol::identity::{LeaseId, NodeId};
 use distdb_protocol::ops::locks::LeaseGrant;
 use distdb_protocol::ops::watching::EventKind;
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::kv::command::Origin;
 use crate::kv::history::Author;
@@ -14,7 +17,27 @@ use crate::kv::state::{EntryApplyContext, State};
 /// The increment by which the search for an unused lease id advances when a candidate is taken.
 pub(super) const NAME_STEP: u64 = 0x9e37_79b9_7f4a_7c15;
 
+/// The cluster version from which a new cluster's lease ids begin at a random number.
+const RANDOM_IDS_VERSION: u32 = 7;
+
+/// Where a new cluster's lease ids may begin. These numbers have 14 decimal digits, which every JSON
+/// parser keeps. They lie far below the ids of a restored cluster, which follow the Unix time in
+/// microseconds.
+const ID_BASES: Range<u64> = 1 << 44..1 << 46;
+
 impl State {
+    /// Lets the lease ids of a new cluster begin at a random number, so that a holder from a wiped
+    /// cluster can't renew or revoke another job's lease. The number comes from the random id of
+    /// the `founder`, the only member in the log's first configuration.
+    ///
+    /// Call this for each configuration, before [`Self::enter_version`]. Only the first counts.
+    pub fn begin_lease_ids(&mut self, version: u32, founder: NodeId) {
+        if self.agents.cluster_version() == 0 && version >= RANDOM_IDS_VERSION {
+            let drawn = xxh3_64(&founder.0.to_le_bytes());
+            self.lease_id_base = ID_BASES.start + drawn % (ID_BASES.end - ID_BASES.start);
+        }
+    }
+
     pub(super) fn grant(
         &mut self,
         &LeaseGrant { lease, ttl_ms }: &LeaseGrant,
@@ -52,14 +75,14 @@ impl State {
         if self.leases.len() < LEASES_MAX { Ok(()) } else { Err(Refused::TooMany) }
     }
 
-    /// Chooses an id for a new lease. It is the log entry's `index`, unless a client has already
-    /// picked that number as a lease id. In that case, [`NAME_STEP`] is added until the id is
-    /// unused.
+    /// Chooses an id for a new lease. It is `lease_id_base` plus the log entry's `index`, unless a
+    /// client has already picked that number as a lease id. In that case, [`NAME_STEP`] is added
+    /// until the id is unused.
     ///
     /// The step is odd, so the search can reach every number. It is large, so the result rarely
     /// collides with the index of a later entry.
     fn unused_lease_id(&self, index: u64) -> LeaseId {
-        let mut name = LeaseId(index);
+        let mut name = LeaseId(self.lease_id_base.wrapping_add(index));
         while self.leases.get(name).is_some() {
             name.0 = name.0.wrapping_add(NAME_STEP);
         }

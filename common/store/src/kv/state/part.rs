@@ -57,6 +57,8 @@ pub enum Part {
     Account(accounts::Row),
     /// An access rule for a key and the folder below it. From cluster version 6.
     FolderAccess(StoredRule),
+    /// [`State::lease_id_base`], unless it is 0. From cluster version 7.
+    LeaseIdBase(u64),
 }
 
 /// An access rule, as snapshots and backups store it.
@@ -127,6 +129,7 @@ impl State {
             .chain(self.client_urls.iter().map(|(id, urls)| Part::ClientUrls(*id, urls.clone())))
             .chain(self.agents.rows().map(Part::Agent))
             .chain(self.accounts.rows().map(Part::Account))
+            .chain(Some(self.lease_id_base).filter(|base| *base > 0).map(Part::LeaseIdBase))
     }
 
     /// Returns the table rows that a backup stores in addition to the keys and their history.
@@ -185,6 +188,7 @@ impl Assembly {
                 state.locks.load(row) && has_lease
             }
             Part::BackedUp(unix_ms) => state.backup_ms.replace(unix_ms).is_none(),
+            Part::LeaseIdBase(base) => std::mem::replace(&mut state.lease_id_base, base) == 0,
             Part::ClientUrls(member, urls) => state.client_urls.insert(member, urls).is_none(),
             Part::Key(key, item) => self.add_key(key, item),
         };
