@@ -15,6 +15,7 @@ use bytes::Bytes;
 use distdb_protocol::identity::LeaseId;
 use distdb_protocol::key::Key;
 use distdb_protocol::modes::{Mode, ModeTable};
+use distdb_protocol::ops::brief_client;
 use distdb_protocol::ops::locks::Sharing;
 use distdb_protocol::ops::request::OnceId;
 use distdb_protocol::ops::watching::EventKind;
@@ -70,6 +71,8 @@ pub struct Model {
     tags: BTreeMap<Tag, (Bytes, Outcome)>,
     /// When each client has written last.
     clients: BTreeMap<u128, u64>,
+    /// The highest sequence number that each brief client had when it last shrank.
+    shrunk: BTreeMap<u128, u64>,
     pub modes: ModeTable,
     pub floor: u64,
     pub log_ms: u64,
@@ -95,6 +98,7 @@ impl Default for Model {
             once: BTreeMap::new(),
             tags: BTreeMap::new(),
             clients: BTreeMap::new(),
+            shrunk: BTreeMap::new(),
             modes: ModeTable::new(Mode::Raft),
             floor: 1,
             log_ms: 0,
@@ -124,6 +128,7 @@ impl Model {
         self.once.retain(|_, (_, _, ends_ms)| *ends_ms > now);
         self.clients.retain(|_, used_ms| now - *used_ms < 300_000);
         self.tags.retain(|tag, _| self.clients.contains_key(&tag.client));
+        self.shrink_clients();
         let (outcome, duplicate) = match Proposal::read(payload) {
             None => (Outcome::Refused(Refused::Unreadable), false),
             Some(proposal) => {
@@ -137,6 +142,22 @@ impl Model {
             }
         };
         Applied { outcome, duplicate, turns: std::mem::take(&mut self.turns) }
+    }
+
+    /// Drops the outcomes of the brief clients that have stopped retrying. The model never lets
+    /// these clients expire, since no run with them lasts for five minutes.
+    fn shrink_clients(&mut self) {
+        let is_finished = |client: u128| {
+            let idle_seconds = self.log_ms / 1_000 - self.clients[&client] / 1_000;
+            brief_client::retry_seconds(client).is_some_and(|most| idle_seconds > most.into())
+        };
+        let is_dropped = |tag: &Tag, _: &mut _| self.version >= 7 && is_finished(tag.client);
+        let dropped = self.tags.extract_if(.., is_dropped);
+        self.shrunk.extend(dropped.map(|(tag, _)| (tag.client, tag.seq)));
+    }
+
+    fn is_forgotten(&self, tag: Tag) -> bool {
+        self.shrunk.get(&tag.client).is_some_and(|seq| tag.seq <= *seq)
     }
 
     /// Does what the log holds at an index; the state has done that as well.
@@ -166,7 +187,7 @@ impl Model {
         let (_, outcome, _) = by_once
             .filter(|(known, ..)| known == bytes || *known == self.once_bytes(proposal))?
             .clone();
-        if let Some(tag) = origin.tag {
+        if let Some(tag) = origin.tag.filter(|tag| !self.is_forgotten(*tag)) {
             self.clients.insert(tag.client, self.log_ms);
             self.tags.insert(tag, (Bytes::copy_from_slice(payload), outcome.clone()));
         }
@@ -177,6 +198,9 @@ impl Model {
         let Some(tag) = proposal.origin.tag else { return self.execute(proposal) };
         if self.tags.contains_key(&tag) {
             return Outcome::Refused(Refused::OtherCommand);
+        }
+        if self.is_forgotten(tag) {
+            return Outcome::Refused(Refused::Forgotten);
         }
         let outcome = self.execute(proposal);
         self.clients.insert(tag.client, self.log_ms);

@@ -30,6 +30,8 @@ pub mod acks;
 pub mod admin;
 pub mod agents;
 pub mod backup;
+#[doc(hidden)] // Only for the server.
+pub mod brief_client;
 pub mod bytes;
 pub mod cluster;
 mod codec;

@@ -161,6 +161,8 @@ pub struct Causal {
     /// When this process started, and the value of the log's clock ([`Record::log_ms`]) at that
     /// time.
     log_clock_at_start: (Time, u64),
+    /// Whether the cluster version lets brief clients shrink in `sessions`.
+    pub(crate) shrinks_clients: bool,
     steps: UnsavedWalSteps,
     syncing: Option<WalRecordAwaitingFsync>,
     /// The position and the clocks as of the last WAL record that is synced.
@@ -329,6 +331,7 @@ impl Causal {
         self.become_ready_if_no_donor(effects);
         self.check_donor(now, effects);
         self.expire_pinned_snapshots(now);
+        self.expire_clients(now);
         if !self.heartbeats.is_probing() || self.log.len() > 0 {
             self.release_log(effects);
         }

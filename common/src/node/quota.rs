@@ -5,6 +5,7 @@ use distdb_protocol::identity::{NodeId, NodeName};
 use distdb_protocol::modes::Mode;
 use distdb_protocol::ops::failure::{ErrorCode, Failure};
 use distdb_protocol::ops::request::Call;
+use distdb_protocol::ops::version::BRIEF_CLIENTS;
 use distdb_store::kv::command::Tag;
 use distdb_store::kv::revision_jump::may_follow_restore;
 use distdb_store::kv::session::too_many_clients;
@@ -121,6 +122,10 @@ impl Node {
         self.quota.excess_bytes = excess;
         if let Some(raft_mode) = &mut self.raft_mode {
             raft_mode.set_limits(limits, other_bytes, excess);
+        }
+        let shrinks_clients = BRIEF_CLIENTS.is_in(self.cluster_version());
+        if let Some(causal) = &mut self.causal {
+            causal.shrinks_clients = shrinks_clients;
         }
     }
 

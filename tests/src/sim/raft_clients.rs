@@ -4,6 +4,7 @@
 //! simulator drives. The other requests are sent once, and have no request id.
 //! [`crate::check::raft::clients`] checks the requests and answers.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use common::step::{Answer, Input, RequestId};
@@ -28,11 +29,22 @@ pub(super) const CALLERS: usize = 5;
 /// How long a write of the library may take.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(6);
 
+/// This caller is a new process for each write, with a short timeout, so that its clients shrink
+/// during a run.
+const ONE_OFF_CALLER: usize = 0;
+const ONE_OFF_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How long a paused node holds back a copy of a one-off write. By then, its client has usually
+/// shrunk.
+const LATE_COPY_DELAY: Duration = Duration::from_secs(2);
+
 /// All clients of raft.
 #[derive(Debug, Default)]
 pub(super) struct RaftClients {
     all: [RaftClient; CALLERS],
     connections: u64,
+    /// Copies of one-off writes that have succeeded, and when each arrives.
+    late_copies: VecDeque<(Time, Call)>,
     pub(super) values: u64,
     /// What was asked, in order.
     pub(super) recorded: Vec<RecordedCall>,
@@ -114,11 +126,26 @@ impl World {
         }
         match self.callers.all[caller].open.take() {
             None if self.is_chaos => {
+                self.deliver_late_copy();
                 let open = self.draw_open(caller);
                 self.try_at_some_node(caller, open);
             }
             None => {}
             Some(open) => self.give_up_or_try_again(caller, open),
+        }
+    }
+
+    /// Lets a write arrive again long after its client has ended. The ledger checks that it does
+    /// not take effect twice.
+    fn deliver_late_copy(&mut self) {
+        if self.callers.late_copies.front().is_none_or(|(due, _)| *due > self.now) {
+            return;
+        }
+        let (_, call) = self.callers.late_copies.pop_front().expect("it was just seen");
+        let machine = self.draw_machine();
+        if self.machines[machine].is_up() && self.machines[machine].has_begun() {
+            let id = self.callers.connect();
+            self.give(machine, Input::Request { id, call: call.into() });
         }
     }
 
@@ -147,9 +174,14 @@ impl World {
         let fences = self.draw_fences();
         let call = Call { id: Some(Id::Unsigned(1)), timeout, once, fences, ..Call::new(request) };
         let attempts = is_tagged.then(|| {
-            let policy = policy(caller as u64);
+            let mut policy = policy(caller as u64);
+            if caller == ONE_OFF_CALLER {
+                policy.timeout = ONE_OFF_TIMEOUT;
+                let process = u128::from(self.statistics.operations + 1) << 64;
+                self.callers.all[caller].ids = Some(RequestIds::new(process));
+            }
             let ids = self.callers.ids(caller);
-            Attempts::new(self.now, call.clone(), self.now + TIMEOUT, policy, ids)
+            Attempts::new(self.now, call.clone(), self.now + policy.timeout, policy, ids)
         });
         let recorded = operation.map(|operation| {
             let invoked = self.now.0;
@@ -275,6 +307,11 @@ impl World {
         let is_done = matches!(step, None | Some(Step::Done(_)));
         match answer {
             Answer::Reply(header, Ok(reply)) if is_done => {
+                if let Some(attempts) = open.attempts.as_ref().filter(|_| caller == ONE_OFF_CALLER)
+                {
+                    let late_copy = (self.now + LATE_COPY_DELAY, attempts.call().clone());
+                    self.callers.late_copies.push_back(late_copy);
+                }
                 let returned = self.now.0;
                 let revision = header.revision;
                 let reply = Box::new(reply);

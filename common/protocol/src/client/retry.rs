@@ -21,7 +21,7 @@ use crate::ops::keys::Selection;
 use crate::ops::reply::ReplyLine;
 use crate::ops::request::{Call, Kind, Request, RequestTag};
 use crate::ops::status::Status;
-use crate::ops::{Id, REMEMBERED};
+use crate::ops::{Id, REMEMBERED, brief_client};
 use crate::time::Time;
 
 /// The pause before a request's first retry, unless the node suggests a delay. The pause doubles
@@ -39,7 +39,7 @@ const FIRST_ATTEMPT_MIN: Duration = Duration::from_secs(1);
 /// Generates the request ids by which nodes recognize a client's repeated writes.
 #[derive(Debug, Clone)]
 pub struct RequestIds {
-    client: String,
+    client: u128,
     seq: u64,
 }
 
@@ -47,13 +47,20 @@ impl RequestIds {
     /// Creates a generator for the client id `client`. The id must be random: a process id or a
     /// timestamp may not be unique.
     pub fn new(client: u128) -> Self {
-        Self { client: format!("{client:032x}"), seq: 0 }
+        Self { client, seq: 0 }
     }
 
-    /// Returns the id for the client's next write.
+    /// Returns the id for the client's next write, which may be retried for [`REMEMBERED`].
     pub fn next_id(&mut self) -> RequestTag {
+        self.next_id_within(None)
+    }
+
+    /// Like [`Self::next_id`]. With `retry_seconds`, the id promises that the write is retried for
+    /// no longer, so that nodes can drop its reply early.
+    fn next_id_within(&mut self, retry_seconds: Option<u8>) -> RequestTag {
         self.seq += 1;
-        RequestTag { client: self.client.clone(), seq: self.seq }
+        let brief = retry_seconds.map(|seconds| brief_client::id(self.client, seconds));
+        RequestTag { client: format!("{:032x}", brief.unwrap_or(self.client)), seq: self.seq }
     }
 }
 
@@ -109,6 +116,8 @@ pub struct Attempts {
     is_first_attempt: bool,
     /// Whether the caller has chosen the request id.
     keeps_tag: bool,
+    /// What the request's ids promise; see [`retry_seconds`].
+    retry_seconds: Option<u8>,
     /// The error of the latest attempt whose outcome is unknown, such as a write that timed out.
     /// `None` if there was no such attempt.
     unconfirmed_error: Option<Error>,
@@ -134,7 +143,9 @@ impl Attempts {
     ) -> Self {
         let request = &call.request;
         let keeps_tag = call.tag.is_some();
-        let tag = request.is_write().then(|| call.tag.clone().unwrap_or_else(|| ids.next_id()));
+        let retry_seconds = retry_seconds(request, deadline.since(now), policy);
+        let next_id = || ids.next_id_within(retry_seconds);
+        let tag = request.is_write().then(|| call.tag.clone().unwrap_or_else(next_id));
         let is_for_all_modes = is_for_all_modes(request);
         let may_be_causal =
             is_for_all_modes || !request.takes_consensus() && request.key().is_some();
@@ -150,6 +161,7 @@ impl Attempts {
             pause: PAUSE_MIN,
             is_first_attempt: true,
             keeps_tag,
+            retry_seconds,
             unconfirmed_error: None,
             is_deduplicated: (tag.is_none() || !depends_on_mode).then_some(tag.is_some()),
             status_call: None,
@@ -278,7 +290,7 @@ impl Attempts {
         } else if self.unconfirmed_error.is_none() && is_tagged && !self.keeps_tag {
             // The write has certainly not been applied, so give the retry a new request id. Nodes
             // cache results by request id, and would answer the old id with the same error.
-            self.call.tag = Some(ids.next_id());
+            self.call.tag = Some(ids.next_id_within(self.retry_seconds));
         }
         let pause = self.policy.jitter(now, self.pause);
         let pause = error.retry_after().unwrap_or(pause);
@@ -317,6 +329,13 @@ impl Attempts {
 fn refuses_needs(error: &Error) -> bool {
     error.code() == Some(ErrorCode::BadRequest)
         && error.message().ends_with("does not accept the field `needs`")
+}
+
+/// Returns the client's timeout in whole seconds, if a request that has `time_left` ends within it.
+/// It is the timeout and not `time_left`, because each number of seconds gives another client id.
+fn retry_seconds(request: &Request, time_left: Duration, policy: Policy) -> Option<u8> {
+    let is_brief = time_left <= policy.timeout && !request.is_long() && !policy.is_lasting;
+    u8::try_from(policy.timeout.as_millis().div_ceil(1_000)).ok().filter(|_| is_brief)
 }
 
 fn is_for_all_modes(request: &Request) -> bool {

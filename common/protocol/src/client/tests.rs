@@ -38,6 +38,24 @@ fn an_unknown_outcome_keeps_its_request_id_and_a_refusal_does_not() {
     assert_eq!(error.applied(), Applied::Unknown);
 }
 
+#[test]
+fn only_a_write_that_ends_within_the_timeout_promises_so() {
+    let promise = |policy: Policy, deadline| {
+        let mut ids = RequestIds::new(1);
+        let mut attempts = Attempts::new(at(0), incr(), Time(deadline), policy, &mut ids);
+        attempts.on_error::<Count>(at(0), closed().with_applied(Applied::No), &mut ids);
+        let client = &attempts.call().tag.as_ref().unwrap().client;
+        crate::ops::brief_client::retry_seconds(u128::from_str_radix(client, 16).unwrap())
+    };
+    let timeout = Duration::from_millis(4_500);
+    let mut policy = Policy::new(timeout, 1);
+    assert_eq!(promise(policy, timeout), Some(5));
+    assert_eq!(promise(policy, timeout * 2), None);
+    policy.is_lasting = true;
+    assert_eq!(promise(policy, timeout), None);
+    assert_eq!(promise(Policy::new(Duration::from_secs(256), 1), timeout), None);
+}
+
 /// Only the node that got a causal write knows its request id.
 #[test]
 fn a_causal_write_is_not_repeated_at_another_node() {

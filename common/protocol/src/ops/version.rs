@@ -14,6 +14,10 @@ pub const FENCES: VersionGatedFeature = VersionGatedFeature { version: 7, name: 
 const AGENT_USER_RULES: VersionGatedFeature =
     VersionGatedFeature { version: AGENT_USERS_VERSION, name: "a rule for a user on agents" };
 
+/// The cluster version from which [brief clients](crate::ops::brief_client) shrink.
+pub const BRIEF_CLIENTS: VersionGatedFeature =
+    VersionGatedFeature { version: 7, name: "brief clients" };
+
 impl Request {
     /// Returns the cluster version that this request needs, or `None` if every supported cluster
     /// accepts it.

@@ -5,7 +5,12 @@
 //! client is remembered for [`REMEMBERED`] after its last write, by the log's clock, which never
 //! runs faster than real time. If the table is full, writes of new clients are refused. Forgetting
 //! a client early would be worse: its retries would be executed again.
+//!
+//! A [brief client](brief_client) says in its id for how long it retries a write. Once it has been
+//! idle for that long, it *shrinks* to its highest sequence number, and any earlier write of it
+//! counts as [`Known::Forgotten`].
 
+mod finished;
 #[cfg(test)]
 mod tests;
 
@@ -14,22 +19,24 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 pub use distdb_protocol::ops::REMEMBERED;
+use distdb_protocol::ops::brief_client;
 use distdb_protocol::ops::failure::{Applied, ErrorCode, Failure};
 use distdb_protocol::sizes::{CLIENTS_BYTES_MAX, OUTCOMES_BYTES_MAX};
-use imbl::OrdMap;
+use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::kv::command::Tag;
 use crate::kv::outcome::{Outcome, Refused, Remembered};
+use crate::kv::session::finished::{FINISHED_CLIENT_BYTES, FinishedClients};
 
 /// The approximate memory for one client, not counting its outcomes.
-const CLIENT_BYTES: usize = 288;
+pub const CLIENT_BYTES: usize = 288;
 
 /// The approximate size of one client in a snapshot, not counting its outcomes.
 const SAVED_CLIENT_BYTES: usize = 32;
 
-/// The most clients that are remembered.
+/// The most clients that are remembered with their outcomes.
 const CLIENTS_MAX: usize = CLIENTS_BYTES_MAX / CLIENT_BYTES;
 
 // The table must absorb 1,000 new clients a second: each `distdbctl` process is a client, and a
@@ -83,6 +90,13 @@ impl ClientSession {
         self.used_ms + REMEMBERED.as_secs() * 1_000
     }
 
+    /// When the session shrinks, if its `client` is brief. The time is rounded up to a second, so
+    /// that it changes seldom while the client is busy.
+    fn shrinks_at(&self, client: u128) -> Option<u64> {
+        let seconds = brief_client::retry_seconds(client)?;
+        Some((self.used_ms / 1_000 + 1 + u64::from(seconds)).saturating_mul(1_000))
+    }
+
     fn find(&self, seq: u64) -> Result<&Done, usize> {
         // Fast path: most writes are new, and a binary search would cost ten cache misses.
         if self.done.back().is_none_or(|last| last.seq < seq) {
@@ -108,7 +122,7 @@ impl ClientSession {
     /// Drops the write with the lowest sequence number. Returns the number of bytes freed.
     fn drop_oldest_write(&mut self) -> u64 {
         let Some(oldest) = Arc::make_mut(&mut self.done).pop_front() else { return 0 };
-        self.forgotten = Some(oldest.seq);
+        self.forgotten = self.forgotten.max(Some(oldest.seq));
         self.long -= usize::from(oldest.has_values());
         oldest.outcome.weight()
     }
@@ -135,13 +149,17 @@ impl Done {
 /// The session table: the recent writes of all clients, by which retries are detected.
 ///
 /// Invariants: `by_use` has each client once, under the place of its latest write; `long` is
-/// the part of `by_use` whose clients have values in their outcomes; `bytes` is the size of all
+/// the part of `by_use` whose clients have values in their outcomes; `brief` has each brief client
+/// of `sessions` once; no client is in both `sessions` and `finished`; `bytes` is the size of all
 /// outcomes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Sessions {
     sessions: OrdMap<u128, ClientSession>,
     by_use: OrdMap<u64, u128>,
     long: OrdMap<u64, u128>,
+    /// The brief clients that have yet to shrink, by the time at which they do.
+    brief: OrdSet<(u64, u128)>,
+    finished: FinishedClients,
     /// The current time of the log's clock.
     now_ms: u64,
     /// A cursor for `forget_outcomes`: sessions whose latest write is at or before this place
@@ -175,13 +193,19 @@ pub enum Row {
     Client(u128, Option<u64>, u64, u64),
     /// A client's id, and one of its writes.
     Done(u128, Done),
+    /// The id of a client that has shrunk, its highest sequence number, and when it expires. From
+    /// cluster version 7.
+    Finished(u128, u64, u64),
 }
 
 impl Sessions {
     /// Looks up whether the request id `tag` was used, and if so, whether for the command with this
     /// `hash`.
     pub fn look_up(&self, tag: Tag, hash: u64) -> Known {
-        let Some(session) = self.sessions.get(&tag.client) else { return Known::New };
+        let Some(session) = self.sessions.get(&tag.client) else {
+            let is_late = self.finished.highest_seq(tag.client).is_some_and(|seq| tag.seq <= seq);
+            return if is_late { Known::Forgotten } else { Known::New };
+        };
         match session.find(tag.seq) {
             Ok(done) if done.hash == hash => Known::Done(done.outcome.outcome()),
             Ok(_) => Known::Other,
@@ -192,13 +216,12 @@ impl Sessions {
 
     /// Whether the table can record a write of `client`: it knows the client, or has space for it.
     pub fn admits(&self, client: u128) -> bool {
-        self.admits_within(client, CLIENTS_BYTES_MAX as u64)
+        self.sessions.len() < CLIENTS_MAX || self.sessions.contains_key(&client)
     }
 
-    /// Like [`Self::admits`], for a table whose clients may take `bytes_max`.
-    pub fn admits_within(&self, client: u128, bytes_max: u64) -> bool {
-        (self.sessions.len() as u64) < bytes_max / CLIENT_BYTES as u64
-            || self.sessions.contains_key(&client)
+    /// Whether the table has `client`, if only as a client that has shrunk.
+    pub fn knows(&self, client: u128) -> bool {
+        self.sessions.contains_key(&client) || self.finished.highest_seq(client).is_some()
     }
 
     /// Records the outcome of the write that the log entry at `index` executed.
@@ -207,9 +230,13 @@ impl Sessions {
         let last = self.by_use.get_max().map_or(self.emptied, |(used, _)| *used.max(&self.emptied));
         let used = index.max(last + 1);
         // `entry` would search the map twice for a known client.
-        let session = match self.sessions.get_mut(&tag.client) {
-            Some(session) => session,
-            None => self.sessions.entry(tag.client).or_default(),
+        let (planned_ms, session) = match self.sessions.get_mut(&tag.client) {
+            Some(session) => (session.shrinks_at(tag.client), session),
+            None => {
+                let forgotten = self.finished.remove(tag.client);
+                let session = ClientSession { forgotten, ..ClientSession::default() };
+                (None, self.sessions.entry(tag.client).or_insert(session))
+            }
         };
         self.by_use.remove(&session.used);
         if session.long > 0 {
@@ -217,6 +244,12 @@ impl Sessions {
         }
         session.used = used;
         session.used_ms = self.now_ms;
+        if let Some(at_ms) = session.shrinks_at(tag.client).filter(|at| Some(*at) != planned_ms) {
+            if let Some(planned_ms) = planned_ms {
+                self.brief.remove(&(planned_ms, tag.client));
+            }
+            self.brief.insert((at_ms, tag.client));
+        }
         let has_changed = outcome.has_changed();
         let done = Done { seq: tag.seq, hash, has_changed, outcome: outcome.into() };
         self.bytes += session.remember(done);
@@ -238,24 +271,51 @@ impl Sessions {
         self.forget_clients(FORGOTTEN_AT_ONCE);
     }
 
-    /// Removes at most `count` expired clients.
-    pub(crate) fn forget_clients(&mut self, count: usize) {
+    /// Removes the expired clients that have shrunk, and at most `count` others.
+    pub fn forget_clients(&mut self, count: usize) {
+        self.finished.forget(self.now_ms);
         for _ in 0..count {
-            let Some((used, client)) = self.by_use.get_min().copied() else { return };
+            let Some((_, client)) = self.by_use.get_min().copied() else { return };
             if self.sessions[&client].expires_at() > self.now_ms {
                 return;
             }
-            self.by_use.remove(&used);
-            self.long.remove(&used);
-            let session = self.sessions.remove(&client).expect("it is in both");
-            self.bytes -= session.done.iter().map(|done| done.outcome.weight()).sum::<u64>();
+            self.remove(client);
         }
+    }
+
+    /// Shrinks at most `count` of the brief clients that have stopped retrying. Call this only from
+    /// cluster version 7.
+    pub fn shrink_clients(&mut self, count: usize) {
+        for _ in 0..count {
+            let due = self.brief.get_min().filter(|(at_ms, _)| *at_ms <= self.now_ms);
+            let Some((_, client)) = due.copied() else { return };
+            let session = self.remove(client);
+            if let Some(seq) = session.done.back().map(|last| last.seq).max(session.forgotten) {
+                self.finished.insert(client, seq, session.expires_at());
+            }
+        }
+    }
+
+    fn remove(&mut self, client: u128) -> ClientSession {
+        let session = self.sessions.remove(&client).expect("an index has only known clients");
+        self.by_use.remove(&session.used);
+        self.long.remove(&session.used);
+        if let Some(at_ms) = session.shrinks_at(client) {
+            self.brief.remove(&(at_ms, client));
+        }
+        self.bytes -= session.done.iter().map(|done| done.outcome.weight()).sum::<u64>();
+        session
     }
 
     /// Returns when the next client expires, by the log's clock.
     pub fn forgets_at(&self) -> Option<u64> {
-        let (_, client) = self.by_use.get_min()?;
-        Some(self.sessions[client].expires_at())
+        let oldest = self.by_use.get_min().map(|(_, client)| self.sessions[client].expires_at());
+        oldest.into_iter().chain(self.finished.forgets_at()).min()
+    }
+
+    /// Returns when [`Self::shrink_clients`] will next find a client, by the log's clock.
+    pub fn shrinks_at(&self) -> Option<u64> {
+        self.brief.get_min().map(|(at_ms, _)| *at_ms)
     }
 
     /// Returns the latest time of the log's clock that the table has seen.
@@ -307,12 +367,12 @@ impl Sessions {
 
     /// The number of clients.
     pub fn len(&self) -> usize {
-        self.sessions.len()
+        self.sessions.len() + self.finished.len()
     }
 
     /// Whether there are no clients.
     pub fn is_empty(&self) -> bool {
-        self.sessions.is_empty()
+        self.len() == 0
     }
 
     /// The size of the outcomes, in bytes.
@@ -320,9 +380,15 @@ impl Sessions {
         self.bytes
     }
 
+    /// The approximate size of the clients without their outcomes, in bytes.
+    pub fn client_bytes(&self) -> u64 {
+        let finished = self.finished.len() as u64 * FINISHED_CLIENT_BYTES;
+        (self.sessions.len() * CLIENT_BYTES) as u64 + finished
+    }
+
     /// The approximate size of the table, in bytes.
     pub fn bytes(&self) -> u64 {
-        self.bytes + (self.len() * CLIENT_BYTES) as u64
+        self.bytes + self.client_bytes()
     }
 
     /// The approximate size of the table in a snapshot, in bytes.
@@ -337,7 +403,9 @@ impl Sessions {
             let ClientSession { forgotten, used, used_ms, .. } = session;
             std::iter::once(Row::Client(*client, *forgotten, *used, *used_ms)).chain(done)
         });
-        std::iter::once(Row::Table(self.emptied, self.digest, self.now_ms)).chain(sessions)
+        let finished = self.finished.rows().map(|(id, seq, ends)| Row::Finished(id, seq, ends));
+        let table = Row::Table(self.emptied, self.digest, self.now_ms);
+        std::iter::once(table).chain(sessions).chain(finished)
     }
 
     /// Loads a row of a snapshot. Returns `false` if it is a duplicate or out of order.
@@ -352,6 +420,7 @@ impl Sessions {
             Row::Client(client, forgotten, used, used_ms) => {
                 let session =
                     ClientSession { forgotten, used, used_ms, ..ClientSession::default() };
+                self.brief.extend(session.shrinks_at(client).map(|at_ms| (at_ms, client)));
                 let is_known = self.sessions.insert(client, session).is_some();
                 !is_known && self.by_use.insert(used, client).is_none()
             }
@@ -363,6 +432,9 @@ impl Sessions {
                     self.long.insert(session.used, client);
                 }
                 is_next
+            }
+            Row::Finished(client, seq, ends_ms) => {
+                !self.knows(client) && self.finished.insert(client, seq, ends_ms)
             }
         }
     }
@@ -392,6 +464,11 @@ impl Sessions {
         }
         assert_eq!(self.long.len(), clients_with_values, "`long` has only clients with values");
         assert_eq!(self.bytes, bytes, "`bytes` is the size of all outcomes");
+        let brief =
+            self.sessions.iter().filter_map(|(id, session)| Some((session.shrinks_at(*id)?, *id)));
+        assert_eq!(self.brief, brief.collect(), "`brief` has each brief client once");
+        let finished = self.finished.rows().filter(|(id, ..)| !self.sessions.contains_key(id));
+        assert_eq!(finished.count(), self.finished.len(), "a finished client has no session");
     }
 
     /// Checks the invariants that take constant time.

@@ -38,7 +38,7 @@ use distdb_protocol::ops::keys::Compact;
 use distdb_protocol::ops::locks::{NamedLease, Unlock};
 use distdb_protocol::ops::request::{OnceId, Request};
 use distdb_protocol::ops::served::RaftLoggedRequest;
-use distdb_protocol::ops::version::FENCES;
+use distdb_protocol::ops::version::{BRIEF_CLIENTS, FENCES};
 use distdb_protocol::term::Stamp;
 use imbl::OrdMap;
 use xxhash_rust::xxh3::xxh3_64;
@@ -58,6 +58,9 @@ use crate::kv::store::Store;
 /// most this many expired client sessions, or strips the values from at most this many results that
 /// are cached for retries.
 const FORGOTTEN_AT_ONCE: usize = 4_096;
+
+/// The most brief clients that an entry other than a tick shrinks.
+const SHRUNK_AT_ONCE: usize = 512;
 
 /// The approximate memory for a key beyond its name and value, in bytes.
 const ITEM_BYTES: u64 = 256;
@@ -176,6 +179,7 @@ impl State {
         self.expire(&author, &mut turns);
         self.once.forget(self.log_ms);
         self.sessions.tell(self.log_ms);
+        self.shrink_clients(SHRUNK_AT_ONCE);
         self.apply_proposal(index, author, proposal, turns)
     }
 
@@ -201,12 +205,13 @@ impl State {
     }
 
     /// Returns the remembered outcome if the proposal in `payload` was already executed, as found
-    /// by its request id or its `once` id.
+    /// by its request id or its `once` id. If that is no longer known, the outcome says so.
     pub fn recall(&self, payload: &[u8]) -> Option<Outcome> {
         let proposal = Proposal::read(payload)?;
         match self.known(&proposal, tagged(&proposal)) {
             Known::Done(outcome) => Some(self.with_item_value(&proposal.command, outcome)),
-            Known::New | Known::Other | Known::Forgotten => None,
+            Known::Forgotten => Some(Outcome::Refused(Refused::Forgotten)),
+            Known::New | Known::Other => None,
         }
     }
 
@@ -355,6 +360,7 @@ impl State {
             Command::Tick => {
                 self.modes.tick();
                 self.sessions.forget_clients(FORGOTTEN_AT_ONCE);
+                self.shrink_clients(FORGOTTEN_AT_ONCE);
                 Ok(Outcome::Ticked)
             }
             Command::ForgetValues(bytes) => {
@@ -476,6 +482,17 @@ impl State {
     /// Returns when the next client session or `once` id expires, by the log's clock.
     pub fn forgets_at(&self) -> Option<u64> {
         [self.sessions.forgets_at(), self.once.forgets_at()].into_iter().flatten().min()
+    }
+
+    /// Returns when the next brief client shrinks, by the log's clock.
+    pub fn shrinks_at(&self) -> Option<u64> {
+        self.sessions.shrinks_at().filter(|_| BRIEF_CLIENTS.is_in(self.agents.cluster_version()))
+    }
+
+    fn shrink_clients(&mut self, count: usize) {
+        if BRIEF_CLIENTS.is_in(self.agents.cluster_version()) {
+            self.sessions.shrink_clients(count);
+        }
     }
 
     /// The size in bytes of the bookkeeping that clients can't delete, but that goes away by

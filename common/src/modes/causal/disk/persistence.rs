@@ -128,10 +128,26 @@ impl Causal {
     /// For another node's write, this is skipped if the table of results is full. Clients normally
     /// retry at the same node.
     pub(in crate::modes::causal) fn note_request(&mut self, now: Time, write: &Write) {
-        let (begun, log_ms) = self.log_clock_at_start;
-        let passed = millis(now.since(begun));
-        let log_ms = *self.steps.log_ms.get_or_insert(log_ms.saturating_add(passed));
+        let now_ms = self.log_ms_at(now);
+        let log_ms = *self.steps.log_ms.get_or_insert(now_ms);
         self.remember_request(log_ms, self.next_position(), write);
+    }
+
+    fn log_ms_at(&self, now: Time) -> u64 {
+        let (begun, log_ms) = self.log_clock_at_start;
+        log_ms.saturating_add(millis(now.since(begun)))
+    }
+
+    /// Frees the memory of idle clients. This must not wait for a write, because a full table
+    /// refuses the writes of new clients.
+    pub(in crate::modes::causal) fn expire_clients(&mut self, now: Time) {
+        /// Keeps one call within a few milliseconds.
+        const CLIENTS_AT_ONCE: usize = 4_096;
+        self.sessions.tell(self.log_ms_at(now));
+        self.sessions.forget_clients(CLIENTS_AT_ONCE);
+        if self.shrinks_clients {
+            self.sessions.shrink_clients(CLIENTS_AT_ONCE);
+        }
     }
 
     pub(super) fn remember_request(&mut self, log_ms: u64, position: u64, write: &Write) {

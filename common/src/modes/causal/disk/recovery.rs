@@ -146,6 +146,7 @@ impl Causal {
             store: Store::default(),
             sessions: Sessions::default(),
             log_clock_at_start: Default::default(),
+            shrinks_clients: false,
             position: 0,
             ready: false,
             steps: UnsavedWalSteps::default(),

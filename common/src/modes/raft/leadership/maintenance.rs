@@ -78,8 +78,9 @@ impl LeaderMaintenanceTimes {
             let left = replica.state().sessions.outcome_bytes() / 2;
             return Some(Command::ForgetValues(left));
         }
-        let due =
-            [replica.state().forgets_at(), replica.state().leases.ends_at()].into_iter().flatten();
+        let state = replica.state();
+        let due = [state.forgets_at(), state.leases.ends_at(), shrink_time(replica)];
+        let due = due.into_iter().flatten();
         let is_over = due.min().is_some_and(|at| at <= replica.stamp().log_ms);
         let tick = match self.clock_interval(replica) {
             _ if is_over => Some(expiry_pause(replica)),
@@ -113,6 +114,14 @@ impl LeaderMaintenanceTimes {
         let quiet = Duration::from_millis(now_ms.saturating_sub(replica.state().log_ms));
         (quiet >= (left / TICKS_TO_END).clamp(CLOCK_GAP_MIN, CLOCK_GAP_MAX)).then_some(TICK)
     }
+}
+
+/// When a tick should shrink the brief clients, by the log's clock. A few of them are not worth a
+/// write to every disk, and shrink with the next entry.
+fn shrink_time(replica: &Replica) -> Option<u64> {
+    const NEGLIGIBLE_BYTES: u64 = 64 * 1024;
+    let negligible = NEGLIGIBLE_BYTES.min(replica.limits.clients_bytes_max() / 2);
+    replica.state().shrinks_at().filter(|_| replica.state().sessions.client_bytes() > negligible)
 }
 
 /// The minimum pause between log entries that expire leases or other data.

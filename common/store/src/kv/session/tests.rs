@@ -112,3 +112,52 @@ fn it_is_remembered_whether_something_changed() {
     let unchanged = Known::Done(Outcome::Refused(Refused::UntoldUnchanged));
     assert_eq!(known, [unchanged, untold.clone(), untold]);
 }
+
+fn put(revision: u64) -> Outcome {
+    Outcome::Put { revision, previous: None, lease: None }
+}
+
+fn pass_to(sessions: &mut Sessions, log_ms: u64) {
+    sessions.tell(log_ms);
+    sessions.shrink_clients(usize::MAX);
+    sessions.check_invariants();
+}
+
+/// X1: a paused node can deliver a copy of a write long after its client has given up.
+#[test]
+fn a_brief_client_shrinks_and_its_late_copy_is_not_executed() {
+    let mut sessions = Sessions::default();
+    let brief = tag(brief_client::id(1, 5));
+    sessions.tell(999);
+    sessions.remember(1, brief, 7, put(1));
+    sessions.remember(2, tag(2), 7, put(2));
+    pass_to(&mut sessions, 5_999);
+    assert_eq!(sessions.look_up(brief, 7), Known::Done(put(1)));
+    pass_to(&mut sessions, 6_000);
+    assert_eq!(sessions.client_bytes(), CLIENT_BYTES as u64 + 40);
+
+    let mut restored = Sessions::default();
+    assert!(sessions.rows().all(|row| restored.load(row)));
+    assert_eq!(restored, sessions);
+    pass_to(&mut restored, 300_998);
+    assert_eq!(restored.look_up(brief, 7), Known::Forgotten);
+    assert_eq!(restored.look_up(tag(2), 7), Known::Done(put(2)), "it has promised nothing");
+    pass_to(&mut restored, 330_000);
+    assert!(restored.is_empty());
+}
+
+#[test]
+fn a_client_that_has_shrunk_can_write_again_but_not_repeat() {
+    let mut sessions = Sessions::default();
+    let tag = |seq| Tag { client: brief_client::id(1, 5), seq };
+    sessions.remember(1, tag(2), 7, put(1));
+    pass_to(&mut sessions, 6_000);
+    assert_eq!(sessions.look_up(tag(3), 7), Known::New);
+    sessions.remember(2, tag(3), 7, put(2));
+    pass_to(&mut sessions, 11_000);
+    sessions.remember(3, tag(4), 7, put(3));
+    pass_to(&mut sessions, 16_000);
+    let known = [1, 2, 3].map(|seq| sessions.look_up(tag(seq), 7));
+    assert_eq!(known, [Known::Forgotten, Known::Forgotten, Known::Done(put(2))]);
+    assert_eq!(sessions.len(), 1);
+}
