@@ -89,7 +89,7 @@ OPTIONAL_TOOLS = @.ci/tools dpkg-shlibdeps lintian systemd-analyze promtool prom
     mount umount losetup chattr btrfs mkfs.btrfs mkfs.ext4 mkfs.xfs || \
     echo 'warning: the tests that need these tools are skipped' >&2
 
-.PHONY: bench-limits build build-quick test cluster cluster-stop verify fix spec spec-quick spec-full sim sim-fleet sim-operator sim-rollout trace-check trace-quick fuzz fuzz-quick \
+.PHONY: bench-limits bench-small build build-quick test cluster cluster-stop verify fix spec spec-quick spec-full sim sim-fleet sim-operator sim-rollout trace-check trace-quick fuzz fuzz-quick \
     check-all compat soak upgrade nginx services haproxy resolvers bench-dns bench-python wheel client-check compare-etcd etcd-clients mutants bench bench-load bench-slow bench-shell bench-queue bench-agents bench-members measure install uninstall deb deb-check rehearsal static image archive dist arm64-check manual clean help
 
 ##@ Everyday
@@ -387,6 +387,10 @@ bench-members: $(if $(DISTDB_BIN),,build) ## measure the CPU time among 5 and 40
 bench-limits: $(if $(DISTDB_BIN),,build) ## check the time limits of stops, timeouts, leases and syncs, on an idle machine; 1 minute
 	@.ci/tools bats jq socat
 	@DISTDB_BIN="$(or $(DISTDB_BIN),$(RELEASE))" bats tests/bench/limits.bats
+
+bench-small: $(if $(DISTDB_BIN),,build) ## check that two loops of put fit beside a lock into a control group of 256 MiB; needs root; 6 minutes
+	@.ci/tools bats jq
+	@DISTDB_BIN="$(or $(DISTDB_BIN),$(RELEASE))" bats tests/bench/small.bats
 
 measure: $(if $(DISTDB_BIN),,build) ## measure failover, a million keys, restarts, backups and requests in raft mode; 5 minutes; ONLY=failover|throughput|keys
 	@.ci/tools jq

@@ -1,6 +1,7 @@
 //! The cluster, independent of the replication modes: its members and their addresses, the
 //! handshake, failure detection, and recovery after the loss of a majority.
 
+pub(crate) mod budgets;
 pub mod capacity;
 pub mod detector;
 pub mod forming;

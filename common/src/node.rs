@@ -11,6 +11,7 @@
 //! exchanged member list.
 
 mod access_control;
+pub(crate) mod admission;
 mod agents;
 mod backup;
 mod delegated_replies;

@@ -328,6 +328,8 @@ try() {
     expect 77 "${gateway[@]}" migrate --from "$url" copy
     expect 0 "${gateway[@]}" migrate --from "$url" --user bob:bob-password part
     [[ $stderr == *'are not copied'*'stays enabled'* ]]
+    (umask 022 && "${gateway[@]}" migrate --from "$url" --user root:root-password - >piped)
+    [ "$(stat -c %a piped)" = 600 ]
     expect 0 "${gateway[@]}" migrate --from "$url" --user root:root-password copy
     [[ $stderr == *'3 users and 3 roles'*'"ann", "bob". '*'distdb-etcd passwd'* ]]
     start_node new --restore copy

@@ -29,3 +29,15 @@ in_groups() {
 limit() {
     mkdir -p "groups/${1%/*}" && echo "$2" >"groups/$1"
 }
+
+# Makes $group, a control group below the test's own, with a real limit of $1 MiB.
+limit_really() {
+    local own file=memory.limit_in_bytes
+    own=/sys/fs/cgroup/memory$(sed -n 's/^[0-9]*:memory://p' /proc/self/cgroup)
+    [ -e "$own/$file" ] || own=/sys/fs/cgroup$(sed -n 's/^0:://p' /proc/self/cgroup) file=memory.max
+    group=$own/distdb-test-$$
+    mkdir "$group" 2>/dev/null || skip 'no control group can be made'
+    [ -e "$group/$file" ] || skip 'the control group has no limit for memory'
+    echo $(($1 << 20)) >"$group/$file"
+    sandboxed "echo \$\$ >'$group/cgroup.procs'"
+}

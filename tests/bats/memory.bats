@@ -40,6 +40,8 @@ store() {
     start_cluster 2
     on_machine 64 join small
     for name in node1 node2 small; do eventually has_quota $name 16; done
+    [ "$(of node1 status usage.quota_set_by)" = small ]
+    eventually grep 'quota is now 16 MiB.*memory of small' node1.log
     eventually ctl member transfer small
     eventually ctl member transfer node2
     for name in node1 node2 small; do has_quota $name 16; done
@@ -54,7 +56,7 @@ store() {
     for name in node1 node2 node3; do eventually eval "! has_quota $name 16"; done
 }
 
-@test "one quota covers all modes, and deletes and renewals go on at it" {
+@test "one quota covers all modes, but raft mode has half, and coordination a reserve" {
     start_single
     on_machine 64 join small
     ctl mode set c/ causal
@@ -64,10 +66,14 @@ store() {
     store c/ 5
     refute store b/ 8 2>refusal
     grep 'quota exceeded' refusal
+    store r/more 4
     for key in r/x c/x b/x; do eventually eval "ctl put $key v 2>&1 | grep 'quota exceeded'"; done
-    eventually eval '! ctl --node small health'
+    eventually eval 'ctl --node small health 2>&1 | grep "causal mode: 4.8 MiB.*memory of small"'
+    expect 7 ctl explain c/x
+    ctl explain services/web/1
     ctl lease keep-alive "$lease" --once
-    for key in r/0 c/0 b/0; do ctl delete $key; done
+    ctl once job --per 1d -- "$bin/distdbctl" put services/web/1 up
+    ctl delete --prefix r/
     for key in r/x c/x b/x; do eventually ctl put $key v; done
     eventually ctl --node small health
 }
@@ -218,23 +224,12 @@ store() {
     ctl mode set causal/ causal
     for key in raft/k causal/k; do
         seq 6000 | jq -c --arg key $key \
-            '{op: "put", key: $key, value: "v", request: {client: "\(. + 1e9)0000000000000000000000", seq: 1}}' >requests
+            '{id: ., op: "put", key: $key, value: "v", request: {client: "\(. + 1e9)0000000000000000000000", seq: 1}}' >requests
         socat -t 20 - "UNIX-CONNECT:$(socket node1)" <requests >answers
         grep -q 'too many clients' answers
         ctl delete $key
     done
-}
-
-# Makes $group, a control group below the test's own, with a real limit of $1 MiB.
-limit_really() {
-    local own file=memory.limit_in_bytes
-    own=/sys/fs/cgroup/memory$(sed -n 's/^[0-9]*:memory://p' /proc/self/cgroup)
-    [ -e "$own/$file" ] || own=/sys/fs/cgroup$(sed -n 's/^0:://p' /proc/self/cgroup) file=memory.max
-    group=$own/distdb-test-$$
-    mkdir "$group" 2>/dev/null || skip 'no control group can be made'
-    [ -e "$group/$file" ] || skip 'the control group has no limit for memory'
-    echo $(($1 << 20)) >"$group/$file"
-    sandboxed "echo \$\$ >'$group/cgroup.procs'"
+    ctl lock job -- true
 }
 
 teardown() {

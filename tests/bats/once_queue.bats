@@ -221,6 +221,10 @@ has_sleepers() {
     head -c 50000 /dev/zero >item
     while ctl queue push jobs <item; do :; done
     expect 75 ctl queue push jobs <item
+    # Other keys take the rest of the quota.
+    head -c 5000 item >value
+    while ctl put "key$((++count))" <value; do :; done
+    while ctl put "key$((++count))" v; do :; done
     ctl queue take jobs -n --loop -- true
     ctl queue push jobs <item
 }

@@ -253,6 +253,14 @@ impl Host {
         if log_kept_bytes > 0 {
             keeping.log_memory_bytes = log_kept_bytes;
         }
+        // Without memory, a node keeps no log for members that catch up, and sends many snapshots.
+        let mut memory_bytes = if log_kept_bytes > 0 { u64::MAX } else { 0 };
+        // A host whose policy states its memory has the daemon's default quota.
+        if self.policy.memory_bytes > 0 {
+            memory_bytes = self.policy.memory_bytes;
+            keeping.quota_bytes = Some(2 << 30);
+            keeping.is_quota_default = true;
+        }
         let config = Config {
             node: self.id,
             key: key_of(self.id.0),
@@ -269,9 +277,7 @@ impl Host {
             seed,
             is_traced: self.setup.is_traced,
             policy: Policy {
-                // Without memory, a node keeps no log for members that catch up, and sends many
-                // snapshots.
-                memory_bytes: if log_kept_bytes > 0 { u64::MAX } else { 0 },
+                memory_bytes,
                 replace_after: pace.election_timeout * 3,
                 ..self.policy.clone()
             },

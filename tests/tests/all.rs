@@ -1,6 +1,7 @@
 //! The integration tests, as one program: it is linked once, and tests that wait for daemons run
 //! beside those of other files. `cargo test -p tests --test all cluster_raft::` runs one file.
 
+mod budgets;
 mod client_fences;
 mod client_follow;
 mod client_jobs;

@@ -26,6 +26,7 @@ use common::storage::snapshot::Content;
 use distdb_protocol::identity::{ClusterId, NodeId};
 use distdb_protocol::invitation::{Ticket, Verifier};
 use distdb_protocol::modes::Mode;
+use distdb_protocol::ops::failure::Failure;
 use distdb_protocol::ops::reply::Reply;
 use distdb_protocol::ops::request::{Call, Request};
 use distdb_protocol::ops::trust::Invite;
@@ -88,6 +89,8 @@ pub(super) struct Fleet {
     requests: u64,
     /// The reply to the last request.
     pub(super) reply: Option<Reply>,
+    /// Why the last request has failed.
+    pub(super) failure: Option<Failure>,
 }
 
 impl Fleet {
@@ -154,6 +157,7 @@ impl Fleet {
             queue: VecDeque::new(),
             requests: 0,
             reply: None,
+            failure: None,
         };
         let first = fleet.add_machine();
         fleet.hosts[first].bootstrap(NodeId(fleet.dice.draw()), ClusterId(7));
@@ -283,10 +287,15 @@ impl Fleet {
     }
 
     pub(super) fn ask(&mut self, machine: usize, request: Request) {
+        self.call(machine, Call::new(request));
+    }
+
+    pub(super) fn call(&mut self, machine: usize, call: Call) {
         self.requests += 1;
         self.reply = None;
+        self.failure = None;
         let id = RequestId { connection: 1, sequence: self.requests };
-        self.step(machine, Input::Request { id, call: Call::new(request).into() });
+        self.step(machine, Input::Request { id, call: call.into() });
     }
 
     /// Lets so many heartbeats pass.
@@ -526,10 +535,13 @@ impl Fleet {
             }
         }
         for (id, answer) in outbox.answers {
-            if let Answer::Reply(_, Ok(reply)) = answer
+            if let Answer::Reply(_, outcome) = answer
                 && id.sequence == self.requests
             {
-                self.reply = Some(reply);
+                match outcome {
+                    Ok(reply) => self.reply = Some(reply),
+                    Err(failure) => self.failure = Some(failure),
+                }
             }
         }
         outbox.tasks

@@ -10,6 +10,8 @@ use common::consensus::Raft;
 use common::node::{HostFacts, Input};
 use distdb_protocol::invitation::Verifier;
 use distdb_protocol::key::Key;
+use distdb_protocol::ops::locks::LeaseGrant;
+use distdb_protocol::ops::reply::Reply;
 use distdb_protocol::ops::request::Request;
 use distdb_protocol::value::Value;
 
@@ -19,6 +21,24 @@ const SECRET: Verifier = Verifier([7; 32]);
 
 /// A simulated node's `--replace-after`, in heartbeats.
 const ABSENCE: usize = 12;
+
+/// A holder from a wiped cluster would otherwise renew or revoke a lease of the new one.
+#[test]
+fn a_cluster_that_is_created_again_has_other_lease_ids() {
+    let grant = |fleet: &mut Fleet| {
+        fleet.ask(0, Request::LeaseGrant(LeaseGrant::new(60_000)));
+        fleet.run(1);
+        let Some(Reply::Lease(granted)) = &fleet.reply else { panic!("{:?}", fleet.failure) };
+        granted.lease.0
+    };
+    // Each entry is followed by a snapshot.
+    let mut fleets = [1, 2].map(|seed| Fleet::new(seed, Seating::ALL, 1));
+    let [old, new] = fleets.each_mut().map(grant);
+    assert!(old.abs_diff(new) > 1 << 32 && old.max(new) < 100_000_000_000_000, "{old}, {new}");
+    fleets[1].restart_founder();
+    assert!((new + 1..new + 10).contains(&grant(&mut fleets[1])));
+    assert_eq!(fleets[1].node(0).status(fleets[1].now).revision, 1);
+}
 
 /// Spec: ReplacementKeepsWrites.
 #[test]

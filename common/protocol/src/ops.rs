@@ -77,6 +77,7 @@ pub mod transaction;
 pub mod trust;
 pub mod txn;
 pub mod urls;
+pub mod usage;
 #[doc(hidden)]
 pub mod version;
 #[doc(hidden)] // Only for the server.

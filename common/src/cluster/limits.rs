@@ -4,10 +4,10 @@
 //! leads, and one quota covers all three modes.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
 use distdb_protocol::identity::{NodeId, NodeName};
-use distdb_protocol::ops::failure::{ErrorCode, Failure};
-use distdb_store::kv::state::State;
+use distdb_protocol::sizes::CLIENTS_BYTES_MAX;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::capacity::MEMBERS_MAX;
@@ -19,9 +19,6 @@ pub const MEMORY_PARTS: u64 = 4;
 
 /// The default size of the history is at most the memory divided by this.
 pub const HISTORY_PARTS: u64 = 8;
-
-/// A mode remembers at most as many recent clients as fit into the memory divided by this.
-const CLIENTS_PARTS: u64 = 12;
 
 /// The most entries of [`MemberLimits`]. Above it, former members are forgotten.
 const ENTRIES_MAX: usize = 2 * MEMBERS_MAX;
@@ -77,9 +74,28 @@ impl Limits {
         }
     }
 
-    /// The bytes that the clients in a mode's table of sessions may take.
+    /// The bytes that each mode's recent clients may take, without their stored replies and without
+    /// the reserve.
     pub(crate) fn clients_bytes_max(&self) -> u64 {
-        self.memory_bytes.map_or(u64::MAX, |bytes| bytes / CLIENTS_PARTS)
+        (self.quota_bytes.unwrap_or(u64::MAX) / 3).min(CLIENTS_BYTES_MAX as u64 / 8 * 7)
+    }
+
+    /// The size limit for the replies that are stored to answer retried writes. Writes with a
+    /// `once` id and writes with a request id each get a separate budget of this size.
+    pub(crate) fn replies_bytes_max(&self) -> u64 {
+        self.quota_bytes.unwrap_or(u64::MAX) / 4
+    }
+
+    /// Finds the member that sets the quota. `members` are those from which these limits were
+    /// chosen. Of equal members, the first is named.
+    pub(crate) fn source(&self, members: &[(&NodeName, StorageLimits)]) -> Option<QuotaSource> {
+        let quota = self.quota_bytes?;
+        let memory = self.memory_bytes.filter(|memory| memory / MEMORY_PARTS == quota);
+        let (member, _) = members.iter().find(|(_, own)| match memory {
+            Some(memory) => own.memory_bytes == memory,
+            None => own.quota_bytes == Some(quota),
+        })?;
+        Some(QuotaSource { member: (*member).clone(), is_memory: memory.is_some() })
     }
 
     /// Whether a history of `history_bytes` exceeds its limit by more than ordinary growth does.
@@ -118,21 +134,6 @@ impl Limits {
         }
         let excess = history_bytes.saturating_sub(self.quota_bytes.unwrap_or(u64::MAX));
         (Self { history_bytes: allowance, shared_bytes: None, ..self }, excess)
-    }
-
-    /// How many of the `bytes` of broadcast mode's tombstones count against the quota. They stay
-    /// while a member is down, and no client can delete them, so half a quota of them is free.
-    pub(crate) fn used_by_tombstones(&self, bytes: u64) -> u64 {
-        bytes.saturating_sub(self.quota_bytes.unwrap_or(0) / 2)
-    }
-
-    /// The bytes of raft mode that count against the quota. History is free, because it is
-    /// compacted when space is needed. Self-expiring data, such as the replies stored for retries,
-    /// is free up to half the quota. Any more of it counts, but never as more than half the quota.
-    pub(crate) fn used_by(&self, state: &State) -> u64 {
-        let half = self.quota_bytes.unwrap_or(u64::MAX) / 2;
-        let passing = state.passing_bytes();
-        state.bytes() - state.history.bytes() - passing + passing.saturating_sub(half).min(half)
     }
 
     /// The size limit of the history beside `used` bytes of data. Both together take at most 90 %
@@ -212,18 +213,37 @@ pub(crate) fn mebibytes(bytes: u64) -> String {
     format!("{} MiB", bytes.div_ceil(1 << 20))
 }
 
-pub(crate) const QUOTA_HINT: &str = "delete keys, or raise distdbd's --quota";
+/// The member that sets the quota.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct QuotaSource {
+    pub(crate) member: NodeName,
+    /// Whether the member's memory does so, rather than its `--quota` or its disk.
+    pub(crate) is_memory: bool,
+}
 
-const HISTORY_HINT: &str =
-    "run distdbctl compact REVISION, or give the smallest member more memory";
+impl QuotaSource {
+    pub(crate) fn of_setting(member: NodeName) -> Self {
+        Self { member, is_memory: false }
+    }
 
-/// The refusal of a write for the quota. `detail` has the sizes. `history_bytes` is the part of
-/// them that a history takes which is kept above its limit.
-pub(crate) fn quota_exceeded(detail: &str, history_bytes: u64) -> Failure {
-    let failure = Failure::new(ErrorCode::Quota, format!("quota exceeded: {detail}"));
-    failure
-        .with_hint(if history_bytes > 0 { HISTORY_HINT } else { QUOTA_HINT })
-        .retry_after_ms(1_000)
+    pub(crate) fn how_to_raise(&self) -> String {
+        if self.is_memory {
+            format!("give {} more memory", self.member)
+        } else {
+            "raise --quota on all members, up to a quarter of the disk".to_owned()
+        }
+    }
+}
+
+/// Completes the sentence "the quota is ...".
+impl fmt::Display for QuotaSource {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.is_memory {
+            write!(f, "a quarter of the memory of {}", self.member)
+        } else {
+            write!(f, "set by the --quota or the disk of {}", self.member)
+        }
+    }
 }
 
 /// The limits that a member has announced.
@@ -311,19 +331,6 @@ mod tests {
         }
 
         #[test]
-        fn all_that_the_default_limits_admit_fits_into_the_memory(
-            memory in 16 * MIB..1 << 40,
-            tombstones in 0..1_u64 << 40,
-        ) {
-            let limits = Limits::of_members(machine(memory), &[machine(memory)]);
-            let quota = limits.quota_bytes.unwrap();
-            let free = tombstones - limits.used_by_tombstones(tombstones);
-            // Raft mode and causal mode each remember their own clients.
-            prop_assert!(quota + free + 2 * limits.clients_bytes_max() <= memory / 100 * 55);
-            prop_assert!(limits.used_by_tombstones(quota) < quota, "deleting all keys makes space");
-        }
-
-        #[test]
         fn the_sides_of_a_partition_together_fill_at_most_half_of_the_memory(
             memory in 64 * MIB..1 << 40,
             percent in 0..=100_u64,
@@ -348,6 +355,18 @@ mod tests {
         let small = machine(400 * MIB);
         assert_eq!(quotas([small, with_quota(900 * MIB), with_quota(700 * MIB)]), [700, 900, 700]);
         assert_eq!(quotas([small, machine(800 * MIB), with_quota(MIB)]), [100, 100, 1]);
+    }
+
+    #[test]
+    fn the_member_that_sets_the_quota_is_found() {
+        let names = ["a", "b"].map(|name| name.parse::<NodeName>().unwrap());
+        let source = |members: [StorageLimits; 2]| {
+            let named: Vec<_> = names.iter().zip(members).collect();
+            Limits::of_members(members[0], &members).source(&named).unwrap().to_string()
+        };
+        let large = machine(6_000 * MIB);
+        assert_eq!(source([large, machine(230 * MIB)]), "a quarter of the memory of b");
+        assert_eq!(source([large, with_quota(3_000 * MIB)]), "set by the --quota or the disk of b");
     }
 
     #[test]

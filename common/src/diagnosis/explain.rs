@@ -9,7 +9,6 @@ use distdb_protocol::time::Time;
 
 use crate::cluster::survey::Survey;
 use crate::consensus::Standing;
-use crate::consensus::message::WriteStallCause;
 use crate::diagnosis::recovery_advice::{Findings, RecoveryAdvice};
 use crate::diagnosis::{voter_warnings, zones};
 use crate::modes::causal::Causal;
@@ -37,7 +36,7 @@ impl Node {
         let subject = key.map_or(what.to_owned(), |key| format!("{what} of {key}"));
         let mode = key.map_or(Ok(self.config.mode), |key| self.mode_to_write(key));
         let status = self.status(now);
-        let Explain { ok, verdict, mut facts, mut next } = match (mode, &self.raft_mode) {
+        let mut explain = match (mode, &self.raft_mode) {
             // No request works until this node has joined a cluster. So ignore `mode`, which so far
             // is only this node's setting for a cluster that it might create.
             _ if self.cluster().is_none() => Explain {
@@ -80,10 +79,11 @@ impl Node {
                 next: failure.hint.map(String::from),
             },
         };
+        self.explain_budgets(args, &subject, &mut explain);
+        let Explain { ok, verdict, mut facts, mut next } = explain;
         facts.extend(self.members_with_unsent_writes(now).map(|is| fact("causal", &is, false)));
         facts.extend(self.broadcast.divergence().map(|is| fact("broadcast", &is, false)));
         facts.extend(self.member_faults().iter().map(|(what, is)| fact(what, is, false)));
-        facts.extend(self.quota_shortage().map(|is| fact("quota", &is, false)));
         facts.extend(self.history_excess().map(|is| fact("history", &is, false)));
         facts.extend(self.awaited_agents());
         let has_leader = status.leader.is_some();
@@ -100,11 +100,27 @@ impl Node {
         findings.host.explanation(ok, verdict, facts, next)
     }
 
+    /// Adds the quota to `explain`. If a full budget is all that keeps writes from working, that
+    /// becomes the verdict.
+    fn explain_budgets(&self, args: &admin::Explain, subject: &str, explain: &mut Explain) {
+        let refused = self.refused_writes(args.key.as_ref());
+        explain.facts.extend(refused.iter().map(|writes| fact("quota", &writes.summary(), false)));
+        match refused.first() {
+            None => explain.facts.extend(self.quota_text().map(|is| fact("quota", &is, true))),
+            Some(first) if explain.ok && args.purpose != Some(Purpose::Read) => {
+                explain.ok = false;
+                explain.verdict = format!("{subject} don't work: {}", first.summary());
+                explain.next = Some(first.shortage.step.clone());
+            }
+            Some(_) => {}
+        }
+    }
+
     /// Names the leaderless modes that still work on this node, so that `explain` can mention them
     /// when raft mode is down. Only modes that some prefix uses are named. Returns `None` if there
     /// is none.
     fn working_leaderless_modes(&self, status: &Status, purpose: Option<Purpose>) -> Option<&str> {
-        if purpose != Some(Purpose::Read) && self.quota_shortage().is_some() {
+        if purpose != Some(Purpose::Read) && !self.has_leaderless_space() {
             return None;
         }
         let has_space = !status.disk_full || purpose == Some(Purpose::Read);
@@ -210,7 +226,7 @@ fn explain_raft(
     };
     let quorum = advice.quorum();
     let falls_behind = raft_mode.raft().falls_behind();
-    let writable = raft_mode.takes_writes(now);
+    let writable = raft_mode.raft().has_space_for_writes(now);
     let disk = match (status.disk_full, falls_behind) {
         (false, _) => "has free space",
         (true, false) => "full: this node still votes, serves reads and accepts deletions",
@@ -358,11 +374,6 @@ fn next_step(
     }
     if !advice.quorum().ok {
         return advice.without_quorum(status);
-    }
-    if raft_mode.raft().write_blocker() == Some(WriteStallCause::Quota) {
-        let how = "delete keys, or raise --quota on all members; it is at most a quarter of the \
-                   disk, and by default a quarter of the smallest member's memory";
-        return Some(how.to_owned());
     }
     if !has_space {
         return Some("delete keys or free disk space; writes resume automatically".to_owned());

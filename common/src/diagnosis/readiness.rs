@@ -105,6 +105,7 @@ impl Node {
     /// Checks that the cluster is healthy, so that the next planned stop is as safe as it can be:
     ///
     /// - All members, including this node, have caught up and can store writes.
+    /// - The budgets have space for a small put, a new client and a new `once` id.
     /// - The voters reach each other, and no change of voters is pending.
     /// - No member has the only copy of some writes.
     fn check_members(&self, now: Time, host: &HostFacts, serves: Check) -> Check {
@@ -133,13 +134,15 @@ impl Node {
             self.raft_mode.as_ref().filter(|raft_mode| raft_mode.raft().write_blocker().is_some());
         let refusal = led.and_then(|raft_mode| {
             raft_mode
-                .takes_writes(now)
+                .raft()
+                .has_space_for_writes(now)
                 .and_then(|()| raft_mode.commits_writes().map_err(str::to_owned))
                 .err()
         });
-        let refusal = refusal.or_else(|| {
-            self.quota_shortage().map(|detail| format!("the quota is used up: {detail}"))
-        });
+        let shortages = self.refused_writes(None).into_iter();
+        let shortages =
+            shortages.map(|writes| format!("{}; {}", writes.summary(), writes.shortage.step));
+        let refusal = refusal.into_iter().chain(shortages);
         let votes = self.raft().and_then(|raft| raft.pending_vote(now));
         let links = self.raft().and_then(Raft::unlinked_voters);
         let faults = self.stopping_members().chain(refusal).chain(links).chain(votes);

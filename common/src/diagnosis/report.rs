@@ -76,6 +76,7 @@ impl Node {
         let Check { ok: ready, reason } = self.readiness(now, host).serves;
         let mut status =
             Status { ready, reason, wal_bytes: host.wal_bytes, ..self.status_of_modes(now) };
+        status.usage = Some(self.usage());
         let gives_advice = self.raft_mode.is_none() && host.out_of_service.is_none();
         let advice = || self.raise_held_by().or_else(|| self.membership.upgrade_advice());
         if gives_advice && let Some(advice) = advice() {

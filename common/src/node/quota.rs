@@ -1,20 +1,17 @@
-//! Applies the cluster's limits ([`crate::cluster::limits`]) to the writes of all modes, to joining
-//! nodes, and to the raise of an old cluster version.
+//! Chooses the cluster's limits ([`crate::cluster::limits`]), and applies them to joining nodes and
+//! to the raise of an old cluster version. `super::admission` applies them to writes.
 
 use distdb_protocol::identity::{NodeId, NodeName};
-use distdb_protocol::modes::Mode;
 use distdb_protocol::ops::failure::{ErrorCode, Failure};
-use distdb_protocol::ops::request::Call;
 use distdb_protocol::ops::version::BRIEF_CLIENTS;
-use distdb_store::kv::command::Tag;
 use distdb_store::kv::revision_jump::may_follow_restore;
-use distdb_store::kv::session::too_many_clients;
 
 use super::Node;
+use crate::cluster::budgets::{RaftBytes, Side, Space};
 use crate::cluster::hello::Hello;
 use crate::cluster::joining::Refusal;
 use crate::cluster::limits::{
-    Announced, Limits, MemberLimits, SavedLimits, mebibytes, quota_exceeded,
+    Announced, Limits, MemberLimits, QuotaSource, SavedLimits, mebibytes,
 };
 use crate::config::{Config, StorageLimits};
 use crate::consensus::Raft;
@@ -35,6 +32,7 @@ pub(super) struct Quota {
     /// Rises whenever `saved` must be stored again.
     changes: u64,
     limits: Limits,
+    pub(super) source: QuotaSource,
     /// What `limits` was chosen for: `changes`, the number of members and the leader.
     chosen_for: Option<(u64, usize, Option<NodeId>)>,
     /// While no majority has this node's recent writes: the smallest size of the data since one did.
@@ -49,6 +47,7 @@ impl Quota {
             saved: SavedLimits::default(),
             changes: 0,
             limits: Limits::of_leader(StorageLimits::from(config)),
+            source: QuotaSource::of_setting(config.name.clone()),
             chosen_for: None,
             base_bytes: None,
             excess_bytes: 0,
@@ -100,14 +99,16 @@ impl Node {
         let facts = Some((self.quota.changes, all, self.raft().and_then(Raft::leader)));
         if std::mem::replace(&mut self.quota.chosen_for, facts) != facts {
             self.quota.limits = self.choose_limits(None);
+            self.quota.source = self.find_quota_source();
         }
         let limits = self.quota.limits;
         let history = self.history_bytes();
-        let used = self.used_bytes(&limits);
+        let mut space = self.space();
+        let used = space.used() - space.excess_history;
         // A new cluster has no history to keep, so its first allowance need not wait for a leader.
         let is_new = self.founder && self.quota.saved.history_allowance.is_none();
         let sizes = (is_new || self.has_caught_up()).then_some((used, history));
-        let is_ahead = 2 * self.members_in_step() <= all;
+        let is_ahead = 2 * space.side.in_step <= all;
         let Quota { saved, changes, base_bytes, .. } = &mut self.quota;
         let former = saved.history_allowance.unwrap_or(u64::MAX);
         let allowance = limits.history_allowance(former, sizes);
@@ -117,11 +118,10 @@ impl Node {
         *changes += u64::from(allowance != former || base.is_some() != saved.base_bytes.is_some());
         saved.history_allowance = Some(allowance);
         saved.base_bytes = base;
-        let other_bytes = self.bytes_of_other_modes(&limits);
-        let (limits, excess) = limits.with_allowance(allowance, history);
-        self.quota.excess_bytes = excess;
+        (space.limits, space.excess_history) = limits.with_allowance(allowance, history);
+        self.quota.excess_bytes = space.excess_history;
         if let Some(raft_mode) = &mut self.raft_mode {
-            raft_mode.set_limits(limits, other_bytes, excess);
+            raft_mode.set_space(space, &self.quota.source);
         }
         let shrinks_clients = BRIEF_CLIENTS.is_in(self.cluster_version());
         if let Some(causal) = &mut self.causal {
@@ -148,7 +148,7 @@ impl Node {
         self.raft_mode.as_ref().is_some_and(|raft_mode| raft_mode.readiness().is_ok())
     }
 
-    fn history_bytes(&self) -> u64 {
+    pub(super) fn history_bytes(&self) -> u64 {
         self.raft_mode.as_ref().map_or(0, |raft_mode| raft_mode.state().history.bytes())
     }
 
@@ -184,75 +184,40 @@ impl Node {
         Limits::of_members(self.limits_of_leader(), &members)
     }
 
-    fn used_bytes(&self, limits: &Limits) -> u64 {
-        self.bytes_of_raft_mode(limits) + self.bytes_of_other_modes(limits)
+    fn find_quota_source(&self) -> QuotaSource {
+        let own = (&self.config.name, StorageLimits::from(&self.config));
+        let mut members: Vec<_> = self.limits_of_others().chain([own]).collect();
+        members.sort_by_key(|(name, _)| *name);
+        let source = self.quota.limits.source(&members);
+        source.unwrap_or_else(|| QuotaSource::of_setting(self.config.name.clone()))
     }
 
-    fn bytes_of_raft_mode(&self, limits: &Limits) -> u64 {
-        self.raft_mode.as_ref().map_or(0, |raft_mode| limits.used_by(raft_mode.state()))
-    }
-
-    /// The size of the keys in causal and broadcast mode, as far as it counts against the quota.
-    fn bytes_of_other_modes(&self, limits: &Limits) -> u64 {
+    /// Measures what this node holds.
+    pub(super) fn space(&self) -> Space {
+        let raft = self.raft_mode.as_ref().map(|raft_mode| RaftBytes::of(raft_mode.state()));
         let causal = self.causal.as_ref().map(Causal::store);
-        let causal = causal.map_or(0, |store| store.saved_bytes() + store.keys() * KEY_BYTES);
-        let store = self.broadcast.store();
-        let tombstones = limits.used_by_tombstones(store.tombstones() * KEY_BYTES);
-        causal + store.bytes() + store.keys() * KEY_BYTES + tombstones
+        let broadcast = self.broadcast.store();
+        let deleted_bytes = broadcast.tombstone_bytes();
+        let (reached, members) = self.side();
+        let in_step = self.members_in_step();
+        Space {
+            limits: self.quota.limits,
+            raft: raft.unwrap_or_default(),
+            excess_history: self.quota.excess_bytes,
+            causal_keys: causal.map_or(0, |store| store.saved_bytes() + store.keys() * KEY_BYTES),
+            causal_clients: self
+                .causal
+                .as_ref()
+                .map_or(0, |causal| causal.sessions().client_bytes()),
+            broadcast_keys: broadcast.bytes() - deleted_bytes + broadcast.keys() * KEY_BYTES,
+            tombstones: deleted_bytes + broadcast.tombstones() * KEY_BYTES,
+            side: Side { members, reached, in_step, base_bytes: self.quota.base_bytes },
+        }
     }
 
-    /// Refuses a new client's write that adds data, if the recent clients have used up their part of
-    /// the memory.
-    pub(super) fn check_clients(&self, call: &Call, mode: Mode) -> Result<(), Failure> {
-        let sessions = match mode {
-            Mode::Raft => self.raft_mode.as_ref().map(|raft_mode| &raft_mode.state().sessions),
-            Mode::Causal => self.causal.as_ref().map(Causal::sessions),
-            Mode::Broadcast => None,
-        };
-        let bytes_max = self.quota.limits.clients_bytes_max();
-        let is_refused = sessions.zip(call.tag.as_ref()).is_some_and(|(sessions, tag)| {
-            sessions.bytes() >= bytes_max
-                && Tag::of(tag).is_some_and(|tag| !sessions.admits_within(tag.client, bytes_max))
-        });
-        if is_refused && call.request.stores() { Err(too_many_clients()) } else { Ok(()) }
-    }
-
-    /// Refuses a write in causal or broadcast mode that adds data to a full quota. A retry passes,
-    /// because it may have been executed.
-    pub(super) fn check_quota(&self, call: &Call, mode: Mode) -> Result<(), Failure> {
-        let failure = if let Some(detail) = self.quota_shortage() {
-            quota_exceeded(&detail, self.quota.excess_bytes)
-        } else if self.shortage_among(self.members_in_step()).is_some() {
-            let message = "the other members have yet to receive this node's causal writes";
-            Failure::new(ErrorCode::Overloaded, message).retry_after_ms(100)
-        } else {
-            return Ok(());
-        };
-        let causal = self.causal.as_ref().filter(|_| mode == Mode::Causal);
-        let is_retry =
-            causal.zip(call.tag.as_ref()).is_some_and(|(causal, tag)| causal.has_seen(tag));
-        if call.request.stores() && !is_retry { Err(failure) } else { Ok(()) }
-    }
-
-    /// Says why this node refuses writes in causal and broadcast mode, if it does.
-    pub(crate) fn quota_shortage(&self) -> Option<String> {
-        self.shortage_among(self.side().0)
-    }
-
-    /// Says why the data is too large for `reached` members, if it is.
-    fn shortage_among(&self, reached: usize) -> Option<String> {
-        let Quota { limits, base_bytes, excess_bytes, .. } = &self.quota;
-        let used = self.used_bytes(limits) + excess_bytes;
-        let (_, all) = self.side();
-        let base = used.min(base_bytes.unwrap_or(used));
-        let quota = limits.quota_of_side(base, reached, all)?;
-        (used >= quota).then(|| {
-            if Some(quota) == limits.quota_bytes {
-                format!("{used} of {quota} bytes are in use")
-            } else {
-                format!("{used} bytes are in use, the most for {reached} of {all} members alone")
-            }
-        })
+    /// The size of the keys of all modes, with leases and locks.
+    fn data_bytes(&self) -> u64 {
+        self.space().used() - self.quota.excess_bytes
     }
 
     /// Refuses a new member that would stop writes or cut the history. A replacement is no new
@@ -273,7 +238,7 @@ impl Node {
             return Err(Refusal::for_now("the contacted node has yet to receive the data"));
         }
         let limits = self.choose_limits(None);
-        let used = (self.used_bytes(&limits), self.used_bytes(&next));
+        let used = (self.data_bytes(), self.data_bytes());
         limits.check_change(&next, used, self.history_bytes()).map_err(|harm| {
             let reason = format!("{name} is too small, and would {harm}; {FLAGS_HINT}");
             Refusal { reason, is_final: true }
@@ -289,7 +254,7 @@ impl Node {
     ) -> Result<(), Failure> {
         let before = Limits::of_leader(self.limits_of_leader());
         let next = self.choose_limits(absent);
-        let used = (self.bytes_of_raft_mode(&before), self.used_bytes(&next));
+        let used = (self.space().raft.data, self.data_bytes());
         before.check_change(&next, used, self.history_bytes()).map_err(|harm| {
             let message = format!("the limits of version 6 would {harm}");
             Failure::new(ErrorCode::ConditionFailed, message).with_hint(

@@ -120,7 +120,6 @@ impl Node {
         effects: &mut Effects<Self>,
     ) {
         let target = target.and_then(|mode| check_once(mode, call.once.is_some()));
-        let target = target.and_then(|mode| self.check_clients(&call, mode).map(|()| mode));
         // In causal and broadcast mode, refuse a request that needs a newer cluster version. In
         // raft mode that check is left to the leader, because this node's copy of the version may
         // be outdated.
@@ -129,7 +128,7 @@ impl Node {
             Mode::Broadcast | Mode::Causal => {
                 check_key_is_text(&call.request, mode)?;
                 self.check_version(&call.request)?;
-                self.check_quota(&call, mode).map(|()| mode)
+                self.check_budgets(&call, mode).map(|()| mode)
             }
         });
         match target {

@@ -61,6 +61,8 @@ pub struct Store {
     tombstones: OrdSet<(u64, Key)>,
     dropped_through: u64,
     bytes: u64,
+    /// The part of `bytes` that the keys of the tombstones take.
+    tombstone_bytes: u64,
     hash_of_values: u64,
     hash_of_tombstones: u64,
     tree: HashTree,
@@ -103,6 +105,7 @@ impl Store {
         self.tree.add(Bucket::of(&key), added.hash.wrapping_sub(replaced_hash));
         self.bytes += added.bytes;
         if added.is_tombstone {
+            self.tombstone_bytes += added.bytes;
             self.hash_of_tombstones = self.hash_of_tombstones.wrapping_add(added.hash);
             self.tombstones.insert((version.clock, key));
         } else {
@@ -125,6 +128,7 @@ impl Store {
         let removed = EntryTotals::of(key, entry);
         self.bytes -= removed.bytes;
         if removed.is_tombstone {
+            self.tombstone_bytes -= removed.bytes;
             self.hash_of_tombstones = self.hash_of_tombstones.wrapping_sub(removed.hash);
             self.tombstones.remove(&(entry.version.clock, key.clone()));
         } else {
@@ -204,6 +208,11 @@ impl Store {
     /// The size of keys and values, in bytes.
     pub fn bytes(&self) -> u64 {
         self.bytes
+    }
+
+    /// The part of [`Self::bytes`] that deleted keys take.
+    pub fn tombstone_bytes(&self) -> u64 {
+        self.tombstone_bytes
     }
 
     /// Returns a hash of all entries. Stores with different entries have the same hash only with a

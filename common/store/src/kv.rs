@@ -16,6 +16,7 @@ mod map_diff;
 pub mod once;
 pub mod outcome;
 pub mod page;
+pub mod reserve;
 pub mod revision_jump;
 pub mod secrets;
 pub mod session;

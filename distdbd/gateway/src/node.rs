@@ -157,7 +157,11 @@ impl NodeHandle {
         let margin =
             if self.was_quota_refused.load(Ordering::Relaxed) { RAFT_VALUE_BYTES_MAX } else { 0 };
         let is_full = |raft: &RaftStatus| {
-            raft.quota_bytes.is_some_and(|quota| raft.quota_used_bytes + margin as u64 >= quota)
+            raft.quota_bytes.is_some_and(|quota| {
+                // Raft mode has half of the quota, whatever the other modes hold.
+                let has_its_half = status.raft_used_bytes() + margin as u64 >= quota / 2;
+                has_its_half && raft.quota_used_bytes + margin as u64 >= quota
+            })
         };
         status.disk_full || status.raft.as_ref().is_some_and(is_full)
     }

@@ -35,6 +35,8 @@ pub(crate) struct HousekeepingSchedule {
     pub(super) is_stall_logged: bool,
     /// The number that `Node::limits_to_save` gave when the limits were last saved.
     saved_limits: u64,
+    /// The cluster's quota and its source when the limits were last saved.
+    quota: Option<String>,
 }
 
 impl Driver {
@@ -46,13 +48,29 @@ impl Driver {
                 member_limits::save(&directory, &limits);
                 Ok(())
             });
+            self.log_quota_change();
         }
+    }
+
+    fn log_quota_change(&mut self) {
+        let Some(quota) = self.node.quota_text() else { return };
+        if self.housekeeping.quota.as_ref().is_some_and(|former| *former != quota) {
+            tracing::info!("the cluster's quota is now {quota}");
+        }
+        self.housekeeping.quota = Some(quota);
     }
 }
 
 impl HousekeepingSchedule {
     pub(crate) fn new(now: Instant) -> Self {
-        Self { busy: now, reported: now, wall_read: now, is_stall_logged: false, saved_limits: 0 }
+        Self {
+            busy: now,
+            reported: now,
+            wall_read: now,
+            is_stall_logged: false,
+            saved_limits: 0,
+            quota: None,
+        }
     }
 
     pub(super) fn on_work(&mut self, now: Instant) {

@@ -79,10 +79,12 @@ async fn push_in_two_writes(
     value: Value,
     once: Option<OnceId>,
 ) -> Result<String, Error> {
-    if let Some(raft) = driver.status().await?.raft
+    let status = driver.status().await?;
+    let bytes = value.as_bytes().len() as u64;
+    if let Some(raft) = &status.raft
         && let Some(quota) = raft.quota_bytes
         && let Err(failure) =
-            check_quota_for_push(value.as_bytes().len() as u64, raft.quota_used_bytes, quota)
+            check_quota_for_push(bytes, raft.quota_used_bytes, status.raft_used_bytes(), quota)
     {
         let remedy = failure.hint.as_deref().unwrap_or_default();
         let repeat = once.map(|_| "; then repeat the ID, which may already have added the item");

@@ -156,10 +156,16 @@ impl QueueFinish {
     }
 }
 
-/// Fails if a push of `bytes` would take the `used` bytes beyond 90% of the `quota`. Taking an item
-/// needs space too, so a queue that filled the quota could never be emptied.
-pub fn check_quota_for_push(bytes: u64, used: u64, quota: u64) -> Result<(), Failure> {
-    if used + bytes <= quota / 10 * 9 {
+/// Fails if a push of `bytes` would take the `used` bytes beyond 90% of the `quota`, unless raft
+/// mode, which has `raft_used` of them, stays within its half. So a queue leaves space for the
+/// writes of its workers.
+pub fn check_quota_for_push(
+    bytes: u64,
+    used: u64,
+    raft_used: u64,
+    quota: u64,
+) -> Result<(), Failure> {
+    if used + bytes <= quota / 10 * 9 || raft_used + bytes <= quota / 2 {
         return Ok(());
     }
     let message = "the queue accepts no items while 90% of the quota is in use";

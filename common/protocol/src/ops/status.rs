@@ -9,6 +9,7 @@ use crate::identity::{ClusterId, NodeId, NodeName};
 use crate::modes::ModeRow;
 use crate::ops::agents::AgentCounts;
 use crate::ops::placement::ZoneStatus;
+use crate::ops::usage::Usage;
 
 /// The node's identity, features and limits.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -147,6 +148,9 @@ pub struct Status {
     /// them. These are the leader's limits, or this node's own if it does not know the leader's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub history_limits: Option<HistoryLimits>,
+    /// What takes this node's space. A node of release 0.8.0 does not report it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub usage: Option<Usage>,
 }
 
 /// The limits of the history. Its oldest changes are compacted when it exceeds either limit.
@@ -195,6 +199,14 @@ impl std::fmt::Display for ClockSetBack {
 }
 
 impl Status {
+    /// Returns the bytes of the quota that raft mode uses. For a node that does not say, it returns
+    /// those of all modes.
+    pub fn raft_used_bytes(&self) -> u64 {
+        let all = self.raft.as_ref().map_or(0, |raft| raft.quota_used_bytes);
+        let of_others = |usage: &Usage| usage.causal_bytes + usage.broadcast_bytes;
+        all.saturating_sub(self.usage.as_ref().map_or(0, of_others))
+    }
+
     /// Returns how well `peer`, which is one of `peers`, keeps up with the cluster.
     pub fn progress_of(&self, peer: &PeerStatus) -> MemberProgress {
         match peer.state {

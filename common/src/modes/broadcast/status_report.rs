@@ -56,6 +56,7 @@ impl BroadcastReplica {
             agents: None,
             clock_set_back: None,
             history_limits: None,
+            usage: None,
         }
     }
 

@@ -594,9 +594,12 @@ impl LeaderStepContext<'_> {
             if !self.parts.batch.has_space_for(&command) {
                 self.close_batch();
             }
+            let index = self.replica.raft().log().last().index.next();
+            self.parts.admission.count_client(self.replica, index, &command);
             return self.parts.batch.add(command, requester);
         }
         let index = self.append(command.clone(), requester);
+        self.parts.admission.count_client(self.replica, index, &command);
         self.parts.admission.on_proposed(index, &command);
         let Some(request) = admission::request_unless_put(&command) else { return };
         self.replica.on_proposed(index, &request);

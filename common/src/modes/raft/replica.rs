@@ -23,8 +23,9 @@ use distdb_store::kv::journal::Journal;
 use distdb_store::kv::outcome::Outcome;
 use distdb_store::kv::state::{Applied, State, WRITE_COST};
 
+use crate::cluster::budgets::{RaftBytes, Space};
 use crate::cluster::hello::{Hello, PROTOCOL};
-use crate::cluster::limits::Limits;
+use crate::cluster::limits::{Limits, QuotaSource};
 use crate::config::{Config, StorageLimits};
 use crate::consensus::log::Payload;
 use crate::consensus::{Machine, Raft, Standing};
@@ -62,11 +63,9 @@ pub(super) struct Replica {
     versions: BTreeMap<NodeId, u32>,
     /// See [`super::RaftMode::set_raise_verdict`].
     pub(super) raise_verdict: Option<Result<Vec<String>, Failure>>,
-    pub(super) limits: Limits,
-    /// The part of the quota that causal and broadcast mode use.
-    pub(super) other_bytes: u64,
-    /// The part of the quota that a history uses which is kept above its limit.
-    pub(super) excess_bytes: u64,
+    /// The node's space at its last flush. [`Self::space`] has the current sizes of raft mode.
+    pub(super) node_space: Space,
+    pub(super) quota_source: QuotaSource,
     /// The access rules of `state` and their digest, cached until the rules change.
     rules: (Arc<Rules>, u64),
     jobs: BackgroundJobQueue,
@@ -111,9 +110,8 @@ impl Replica {
         let journal = Journal::new(raft.applied_index(), &state);
         let rules = (Arc::clone(&state.rules), state.rules.digest());
         Self {
-            limits: Limits::of_leader(StorageLimits::from(&config)),
-            other_bytes: 0,
-            excess_bytes: 0,
+            node_space: Space::empty(Limits::of_leader(StorageLimits::from(&config))),
+            quota_source: QuotaSource::of_setting(config.name.clone()),
             config,
             raft,
             state,
@@ -156,7 +154,7 @@ impl Replica {
     }
 
     pub(super) fn release_history(&mut self, now: Time, is_needed: impl Fn(&Range<u64>) -> bool) {
-        let bytes = self.limits.history_bytes.min(self.limits.shared_bytes.unwrap_or(u64::MAX));
+        let bytes = self.limits().history_bytes.min(self.limits().shared_bytes.unwrap_or(u64::MAX));
         self.retention.release(now, bytes / 2, is_needed, &mut self.jobs);
     }
 
@@ -255,7 +253,7 @@ impl Replica {
 
     /// The history size in bytes above which this node, as the leader, compacts the history.
     pub(super) fn history_bytes_max(&self) -> u64 {
-        self.limits.history_bytes_max(self.quota_used())
+        self.limits().history_bytes_max(self.space().used())
     }
 
     /// Estimates the current time on the clock by which leases expire, so that a read can tell what
@@ -618,9 +616,12 @@ impl Replica {
         self.knows_modes() && self.state.revision >= revision
     }
 
-    /// The bytes of all modes that count against the quota.
-    pub(super) fn quota_used(&self) -> u64 {
-        self.limits.used_by(&self.state) + self.other_bytes + self.excess_bytes
+    pub(super) fn limits(&self) -> &Limits {
+        &self.node_space.limits
+    }
+
+    pub(super) fn space(&self) -> Space {
+        Space { raft: RaftBytes::of(&self.state), ..self.node_space }
     }
 
     /// The time in milliseconds on the clock that stamps log entries. A new leader counts on from

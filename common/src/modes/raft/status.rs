@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use distdb_protocol::identity::NodeId;
+use distdb_protocol::identity::{NodeId, NodeName};
 use distdb_protocol::modes::{Mode, ModeRow};
 use distdb_protocol::ops::failure::Failure;
 use distdb_protocol::ops::reply::{Header, Served};
@@ -10,8 +10,9 @@ use distdb_protocol::ops::status::{HistoryLimits, RaftStatus, Status};
 use distdb_protocol::term::Stamp;
 use distdb_protocol::time::{Time, millis};
 
+use crate::cluster::budgets::Space;
 use crate::cluster::hello::PROTOCOL;
-use crate::cluster::limits::Limits;
+use crate::cluster::limits::QuotaSource;
 use crate::consensus::message::WriteStallCause;
 use crate::consensus::{ApplyStatus, Standing};
 use crate::modes::raft::RaftMode;
@@ -65,17 +66,18 @@ impl RaftMode {
         self.state().modes.mode_of(key)
     }
 
-    /// Sets the cluster's limits, and how much of the quota the other modes and a kept history use.
-    pub(crate) fn set_limits(&mut self, limits: Limits, other_bytes: u64, excess_bytes: u64) {
-        self.replica.excess_bytes = excess_bytes;
-        self.replica.limits = limits;
-        self.replica.other_bytes = other_bytes;
+    /// Sets the cluster's limits, and what the other modes and a kept history use of them.
+    pub(crate) fn set_space(&mut self, space: Space, source: &QuotaSource) {
+        self.replica.node_space = space;
+        if self.replica.quota_source != *source {
+            self.replica.quota_source = source.clone();
+        }
     }
 
     /// The history's limits on count and size, if it has reached either.
     fn reached_history_limits(&self) -> Option<HistoryLimits> {
         let history = &self.state().history;
-        let events = self.replica.limits.history_events;
+        let events = self.replica.limits().history_events;
         let bytes = self.replica.history_bytes_max();
         let is_full = history.len() as u64 >= events || history.bytes() > bytes;
         is_full.then(|| HistoryLimits::new(events, bytes))
@@ -107,8 +109,8 @@ impl RaftMode {
             floor: state.history.floor(),
             history_events: state.history.len() as u64,
             history_bytes: state.history.bytes(),
-            quota_bytes: self.replica.limits.quota_bytes,
-            quota_used_bytes: self.replica.quota_used(),
+            quota_bytes: self.replica.limits().quota_bytes,
+            quota_used_bytes: self.replica.space().used(),
             leases: state.leases.len() as u64,
             claims: state.locks.claims(),
             once_ids: state.once.len() as u64,
@@ -210,22 +212,13 @@ impl RaftMode {
         self.is_ready() && self.raft().is_fresh(now) && self.check_applying().is_ok()
     }
 
-    /// Checks that the quota and the disks have space for writes, as far as this node knows. The
-    /// error is a human-readable reason.
-    pub(crate) fn takes_writes(&self, now: Time) -> Result<(), String> {
+    /// Returns the leader if it reports that its quota is used up. Only the leader knows whether it
+    /// has just refused a large write.
+    pub(crate) fn leader_over_quota(&self) -> Option<&NodeName> {
         let raft = self.raft();
-        // Only the leader knows whether it has just refused a write.
-        let reporting = raft.leader().filter(|leader| raft.is_connected(*leader));
-        match reporting.and_then(|leader| raft.configuration().get(leader)) {
-            Some(leader) if raft.write_blocker() == Some(WriteStallCause::Quota) => {
-                Err(format!("the quota of {}, the leader, is used up", leader.name))
-            }
-            None if self.leadership.is_over_quota(&self.replica) => {
-                let quota = self.replica.limits.quota_bytes.unwrap_or_default();
-                Err(format!("the quota of {quota} bytes is used up"))
-            }
-            Some(_) | None => raft.has_space_for_writes(now),
-        }
+        let leader = raft.leader().filter(|leader| raft.leads() || raft.is_connected(*leader))?;
+        let is_over_quota = raft.write_blocker() == Some(WriteStallCause::Quota);
+        raft.configuration().get(leader).filter(|_| is_over_quota).map(|leader| &leader.name)
     }
 
     /// Checks that the leader has a majority that stores writes without delay. The error is a

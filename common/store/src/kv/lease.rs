@@ -15,7 +15,7 @@ use distdb_protocol::key::Key;
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
-/// The most leases that can exist at the same time.
+/// The most leases that can exist at the same time, apart from a reserve for coordination.
 pub(crate) const LEASES_MAX: usize = 1_000_000;
 
 /// Estimates for memory accounting: `LEASE_BYTES` for each lease, and `MEMBER_BYTES` for each key

@@ -16,7 +16,7 @@ pub const ONCE_MS: u64 = 24 * 3_600 * 1_000;
 /// The memory limit for remembered idempotency keys and their commands' results: enough for about a
 /// million. When it is reached, new keys are refused. Evicting an old key instead could let a retry
 /// execute twice.
-const BYTES_MAX: u64 = 256 * 1024 * 1024;
+pub const BYTES_MAX: u64 = 256 * 1024 * 1024;
 
 /// The largest result, in bytes, of a command that has an idempotency key. A command with a larger
 /// result is refused: results are remembered for a day, so large ones would soon fill the memory.

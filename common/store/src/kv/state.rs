@@ -52,7 +52,7 @@ use crate::kv::lock::{GrantEvent, Locks};
 use crate::kv::once::{self, Once};
 use crate::kv::outcome::{Distrust, OUTCOME_BYTES_MAX, Outcome, Refused};
 use crate::kv::session::{Known, Sessions};
-use crate::kv::store::Store;
+use crate::kv::store::{ITEM_BYTES, Store};
 
 /// Limits the cleanup that one log entry does, so that applying it stays fast. One entry removes at
 /// most this many expired client sessions, or strips the values from at most this many results that
@@ -61,9 +61,6 @@ const FORGOTTEN_AT_ONCE: usize = 4_096;
 
 /// The most brief clients that an entry other than a tick shrinks.
 const SHRUNK_AT_ONCE: usize = 512;
-
-/// The approximate memory for a key beyond its name and value, in bytes.
-const ITEM_BYTES: u64 = 256;
 
 /// The approximate size of a key in a snapshot, beyond its name and value, in bytes.
 const SAVED_ITEM_BYTES: u64 = 64;
@@ -463,12 +460,15 @@ impl State {
 
     /// The approximate size of the state, in bytes.
     pub fn bytes(&self) -> u64 {
-        let stored = self.store.bytes() + self.store.keys() * ITEM_BYTES;
-        let users = [stored, self.history.bytes(), self.leases.bytes(), self.locks.bytes()];
-        users.into_iter().sum::<u64>()
-            + self.trust_bytes()
-            + self.accounts.bytes()
-            + self.passing_bytes()
+        let bookkeeping = self.sessions.bytes() + self.once.bytes() + self.locks.idle_bytes();
+        self.data_bytes() + self.history.bytes() + bookkeeping
+    }
+
+    /// The approximate size in bytes of all that users have stored and can delete: keys, leases,
+    /// locks, rules and accounts.
+    pub fn data_bytes(&self) -> u64 {
+        let keys = self.store.bytes() + self.store.keys() * ITEM_BYTES;
+        keys + self.leases.bytes() + self.locks.bytes() + self.trust_bytes() + self.accounts.bytes()
     }
 
     /// The approximate size of a snapshot, in bytes.
@@ -493,12 +493,6 @@ impl State {
         if BRIEF_CLIENTS.is_in(self.agents.cluster_version()) {
             self.sessions.shrink_clients(count);
         }
-    }
-
-    /// The size in bytes of the bookkeeping that clients can't delete, but that goes away by
-    /// itself: client sessions, idempotency keys, and the fencing tokens of free locks.
-    pub fn passing_bytes(&self) -> u64 {
-        self.sessions.bytes() + self.once.bytes() + self.locks.idle_bytes()
     }
 
     /// Returns a hash that is equal for equal states, for comparing replicas.

@@ -14,6 +14,10 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use crate::bytes_shared;
 use crate::key_map::{KeyMap, KeyMapSubtreeSummary, SummarizedMapValue};
 use crate::kv::page::Row;
+use crate::kv::reserve;
+
+/// The approximate memory for a key beyond its name and value, in bytes.
+pub(super) const ITEM_BYTES: u64 = 256;
 
 /// The value of a key with its metadata. Both are in one allocation, since there may be millions of
 /// items. The store, history and answers share that allocation.
@@ -45,11 +49,12 @@ pub struct Writing<'a> {
 /// The current keys in raft mode, in byte order. Cloning is O(1), and clones share all unchanged
 /// data, so a clone serves as a snapshot.
 ///
-/// Invariant: `bytes` and `hash` are computed from `items`.
+/// Invariant: `bytes`, `coordination_bytes` and `hash` are computed from `items`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Store {
     items: KeyMap<Item>,
     bytes: u64,
+    coordination_bytes: u64,
     hash: u64,
 }
 
@@ -89,6 +94,9 @@ impl Store {
     }
 
     fn update_size_and_hash(&mut self, key: &Key, before: Option<&Item>, after: Option<&Item>) {
+        let in_reserve =
+            |item: Option<&Item>| item.map_or(0, |item| coordination_weight(key, item));
+        self.coordination_bytes = self.coordination_bytes + in_reserve(after) - in_reserve(before);
         let of =
             |item: Option<&Item>| item.map_or((0, 0), |item| (weight(key, item), hash(key, item)));
         let before = of(before);
@@ -125,6 +133,11 @@ impl Store {
         self.bytes
     }
 
+    /// The approximate memory of the keys that [`reserve::covers`], in bytes.
+    pub fn coordination_bytes(&self) -> u64 {
+        self.coordination_bytes
+    }
+
     /// Returns a hash of the contents. Stores with different contents collide with a probability of
     /// 2^-64.
     pub fn hash(&self) -> u64 {
@@ -141,6 +154,8 @@ impl Store {
             sum = sum.wrapping_add(hash(key, item));
         }
         assert_eq!(self.bytes, bytes, "`bytes` is the size of all keys and values");
+        let covered: u64 = self.iter().map(|(key, item)| coordination_weight(key, item)).sum();
+        assert_eq!(self.coordination_bytes, covered, "it is the size of the covered keys");
         assert_eq!(self.hash, sum, "`hash` is the sum of the items' hashes");
     }
 
@@ -231,6 +246,10 @@ impl<'de> Deserialize<'de> for Item {
 
 fn weight(key: &Key, item: &Item) -> u64 {
     (key.as_bytes().len() + item.bytes().len()) as u64
+}
+
+fn coordination_weight(key: &Key, item: &Item) -> u64 {
+    if reserve::covers(key, item.bytes().len()) { weight(key, item) + ITEM_BYTES } else { 0 }
 }
 
 fn hash(key: &Key, item: &Item) -> u64 {

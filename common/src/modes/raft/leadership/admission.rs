@@ -1,5 +1,5 @@
 //! Decides whether a leader accepts a write: it must fit into the log, the free disk space and the
-//! quota.
+//! [budgets](crate::cluster::budgets).
 //!
 //! The reply to a write with a `once` id is remembered for a day, even if space is needed. So these
 //! replies have a limit of their own, which also counts the writes that are not applied yet.
@@ -8,16 +8,17 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
+use distdb_protocol::modes::Mode;
 use distdb_protocol::ops::failure::{DiskFullPeriod, ErrorCode, Failure, disk_full};
-use distdb_protocol::ops::queue::check_quota_for_push;
 use distdb_protocol::ops::request::{ONCE_BYTES_MAX, Request};
 use distdb_protocol::sizes::UNCOMMITTED_BYTES_MAX;
 use distdb_protocol::term::Index;
 use distdb_protocol::time::Time;
-use distdb_store::kv::command::{Command, Origin, Proposal};
+use distdb_store::kv::command::{Command, Origin, Proposal, Tag};
 use distdb_store::kv::once;
+use distdb_store::kv::session::CLIENT_BYTES;
 
-use crate::cluster::limits::{QUOTA_HINT, quota_exceeded};
+use crate::cluster::budgets::{Budget, Demand, Shortage};
 use crate::consensus::log::Entry;
 use crate::modes::raft::failures::RETRY_AFTER_MS;
 use crate::modes::raft::renewal_priority::may_overtake;
@@ -43,6 +44,9 @@ pub(super) struct WriteAdmission {
     /// for the size of the reply that will be stored to answer retries.
     once: VecDeque<(Index, u64)>,
     once_bytes: u64,
+    /// The unapplied writes of clients that the state does not know: each one's log index and
+    /// client. A client's successive writes are listed once.
+    new_clients: VecDeque<(Index, u128)>,
     /// The size of the last write that was refused for the quota.
     refused_bytes: u64,
     refused_at: Time,
@@ -73,7 +77,23 @@ impl WriteAdmission {
             ));
         }
         self.refusals = DiskFullPeriod::default();
-        self.check_quota(replica, command, held_bytes)
+        self.check_budgets(replica, command, held_bytes)?;
+        self.check_unapplied_once(replica, command)
+    }
+
+    /// Counts the client of a write that will be at `index`, so that many new clients at once can't
+    /// overrun their budget and take the reserve.
+    pub(super) fn count_client(&mut self, replica: &Replica, index: Index, proposal: &[u8]) {
+        if let Ok((Some(tag), _)) = postcard::take_from_bytes::<Option<Tag>>(proposal)
+            && self.is_new(replica, tag.client)
+        {
+            self.new_clients.push_back((index, tag.client));
+        }
+    }
+
+    fn is_new(&self, replica: &Replica, client: u128) -> bool {
+        self.new_clients.back().is_none_or(|(_, last)| *last != client)
+            && !replica.state().sessions.knows(client)
     }
 
     pub(super) fn on_proposed(&mut self, index: Index, proposal: &[u8]) {
@@ -88,6 +108,9 @@ impl WriteAdmission {
     /// The reply to a write with an idempotency key (`once`) is stored, so the leader reserves
     /// space when it proposes the write. After the write is applied, the real reply counts instead.
     pub(super) fn on_applied(&mut self, applied: Index) {
+        while self.new_clients.front().is_some_and(|(index, _)| *index <= applied) {
+            self.new_clients.pop_front();
+        }
         while let Some((index, bytes)) = self.once.front().copied()
             && index <= applied
         {
@@ -99,6 +122,7 @@ impl WriteAdmission {
     pub(super) fn on_elected(&mut self) {
         self.once = VecDeque::new();
         self.once_bytes = 0;
+        self.new_clients = VecDeque::new();
         self.refused_bytes = 0;
     }
 
@@ -110,53 +134,51 @@ impl WriteAdmission {
     pub(super) fn is_over_quota(&self, replica: &Replica) -> bool {
         let is_recent = replica.now().since(self.refused_at) < QUOTA_REFUSAL_WINDOW;
         let refused = if is_recent { self.refused_bytes } else { 0 };
-        let is_over = |quota| replica.quota_used() + refused.min(quota / 4) >= quota;
-        replica.limits.quota_bytes.is_some_and(is_over)
+        let quota = replica.limits().quota_bytes.unwrap_or(u64::MAX);
+        replica.space().check(&Demand::put(Mode::Raft, refused.min(quota / 4).max(1))).is_err()
     }
 
-    /// Checks that a proposal fits into the quota. A proposal that stores nothing may exceed it.
-    fn check_quota(
+    /// Checks that a proposal fits into the budgets, beside the writes that are not applied yet.
+    fn check_budgets(
         &mut self,
         replica: &Replica,
         proposal: &Bytes,
         held_bytes: u64,
     ) -> Result<(), Failure> {
-        let Some(quota) = replica.limits.quota_bytes else { return Ok(()) };
-        self.check_once(replica, quota, proposal)?;
-        let needed = proposal.len() as u64;
-        let taken = replica.quota_used() + replica.raft().unapplied_bytes() + held_bytes;
-        if let Err(failure) = check_quota_for_push(needed, taken, quota)
-            && matches!(request_unless_put(proposal), Some(Request::QueuePush(_)))
-        {
-            return Err(failure);
-        }
-        if taken + needed <= quota || !grows(proposal) {
+        let mut space = replica.space();
+        space.raft.pending = replica.raft().unapplied_bytes() + held_bytes;
+        space.raft.clients += (self.new_clients.len() * CLIENT_BYTES) as u64;
+        let bytes = proposal.len() as u64;
+        if space.check(&Demand::worst(Mode::Raft, bytes)).is_ok() {
             return Ok(());
         }
-        self.refused_bytes = needed;
-        self.refused_at = replica.now();
-        let detail = format!("{needed} more bytes are needed, and {taken} of {quota} are in use");
-        Err(quota_exceeded(&detail, replica.excess_bytes))
+        let Some(Proposal { origin, command, .. }) = Proposal::read(proposal) else {
+            return Ok(());
+        };
+        let Some(request) = command.request() else { return Ok(()) };
+        let demand = Demand {
+            is_new_client: origin.tag.is_some_and(|tag| self.is_new(replica, tag.client)),
+            // A refused write whose id is known gets its stored reply instead of the refusal.
+            has_new_once_id: origin.once.is_some(),
+            ..Demand::of(request, Mode::Raft, bytes)
+        };
+        let Err(budget) = space.check(&demand) else { return Ok(()) };
+        if budget == Budget::Quota {
+            self.refused_bytes = bytes;
+            self.refused_at = replica.now();
+        }
+        Err(Shortage::new(budget, Mode::Raft, &space, &replica.quota_source).into_failure(&demand))
     }
 
-    /// If the write has an idempotency key (`once`), checks that the quota has space for its reply,
-    /// which is stored for a day to answer retries.
-    fn check_once(&self, replica: &Replica, quota: u64, proposal: &Bytes) -> Result<(), Failure> {
-        let known = replica.state().once.bytes();
-        let coming = self.once_bytes;
-        let max = answers_max(quota);
-        if known <= max && coming == 0 {
+    /// If the write has a `once` id, checks that its reply fits beside those of the writes that are
+    /// not applied yet.
+    fn check_unapplied_once(&self, replica: &Replica, proposal: &Bytes) -> Result<(), Failure> {
+        if self.once_bytes == 0 {
             return Ok(()); // Any write fits, so this one need not be decoded.
         }
         let Some(bytes) = once_bytes(proposal) else { return Ok(()) };
-        if known > max {
-            let message = format!(
-                "the replies stored for `once` in the last 24 hours exceed the limit \
-                 of {max} bytes"
-            );
-            return Err(Failure::new(ErrorCode::Quota, message).with_hint(QUOTA_HINT));
-        }
-        if known + coming + bytes <= max {
+        let taken = replica.state().once.bytes() + self.once_bytes;
+        if taken + bytes <= replica.limits().replies_bytes_max() {
             return Ok(());
         }
         let message = "too many writes with `once` are in progress";
@@ -181,12 +203,6 @@ pub(super) fn check_free_space(
         return Ok(());
     }
     Err(message)
-}
-
-/// The size limit for the replies that are stored to answer retried writes. Writes with an
-/// idempotency key (`once`) and writes with a request id each get a separate budget of this size.
-pub(super) fn answers_max(quota: u64) -> u64 {
-    quota / 4
 }
 
 /// Decodes a proposal's request, or returns `None` for a put. That saves decoding the most common

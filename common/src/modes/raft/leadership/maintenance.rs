@@ -11,7 +11,6 @@ use distdb_protocol::time::{Time, millis};
 use distdb_store::kv::command::Command;
 
 use crate::config::Keeping;
-use crate::modes::raft::leadership::admission::answers_max;
 use crate::modes::raft::replica::Replica;
 
 /// The minimum pause between two ticks. A tick is a log entry that only carries a timestamp, so
@@ -120,7 +119,7 @@ impl LeaderMaintenanceTimes {
 /// write to every disk, and shrink with the next entry.
 fn shrink_time(replica: &Replica) -> Option<u64> {
     const NEGLIGIBLE_BYTES: u64 = 64 * 1024;
-    let negligible = NEGLIGIBLE_BYTES.min(replica.limits.clients_bytes_max() / 2);
+    let negligible = NEGLIGIBLE_BYTES.min(replica.limits().clients_bytes_max() / 2);
     replica.state().shrinks_at().filter(|_| replica.state().sessions.client_bytes() > negligible)
 }
 
@@ -146,14 +145,8 @@ pub(super) fn is_urgent(replica: &Replica) -> bool {
 /// Whether the stored replies take too much of the quota, so that the values in them should be
 /// dropped. The replies to writes with a request id are stored to answer retries.
 fn are_answers_large(replica: &Replica) -> bool {
-    let Some(quota) = replica.limits.quota_bytes else { return false };
     let sessions = &replica.state().sessions;
-    // Whether shrinking the stored replies would relieve a nearly full quota (over 7/8 used). The
-    // replies are part of `passing_bytes`. Those bytes are free of charge up to half the quota, so
-    // shrinking them helps only above that.
-    let holds_up =
-        || replica.state().passing_bytes() > quota / 2 && replica.quota_used() > quota / 8 * 7;
-    sessions.has_values() && (sessions.outcome_bytes() > answers_max(quota) || holds_up())
+    sessions.has_values() && sessions.outcome_bytes() > replica.limits().replies_bytes_max()
 }
 
 fn is_history_long(replica: &Replica) -> bool {

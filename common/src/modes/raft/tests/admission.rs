@@ -108,7 +108,7 @@ fn writes_are_refused_where_no_majority_has_space() {
     assert_eq!(refusal(&cluster, put), (ErrorCode::Overloaded, Some(Applied::No)));
     assert_eq!(cluster.revision_read(get), Some(0));
     cluster.beat(1);
-    assert!(cluster.node(3).takes_writes(cluster.now).is_err(), "all know it");
+    assert!(cluster.raft(3).has_space_for_writes(cluster.now).is_err(), "all know it");
     cluster.step(2, Input::Disk(FreeSpace::Free));
     cluster.beat(1);
     let put = cluster.put(1, "v", None);

@@ -89,6 +89,25 @@ fn claims_count_in_the_quota_and_can_be_given_back() {
     assert!(has_succeeded(&cluster, id));
 }
 
+/// The leader accepts many writes before it has applied the first.
+#[test]
+fn many_new_clients_at_once_leave_the_reserve_to_leases() {
+    let mut cluster = cluster(Keeping { quota_bytes: Some(100_000), ..Keeping::default() });
+    let tagged = |client: u64, request| {
+        let tag = Some(RequestTag { client: format!("{client:032x}"), seq: 1 });
+        Call { tag, ..Call::new(request) }
+    };
+    let put = |client| Input::Request {
+        id: RequestId { connection: 2, sequence: client },
+        call: tagged(client, Request::put(key(), Value::default())).into(),
+    };
+    cluster.step_all(1, (1..=500).map(put).collect());
+    cluster.pass(HEARTBEAT);
+    assert_eq!(cluster.node(1).state().sessions.len(), 100_000 / 3 / 288);
+    let grant = cluster.call(1, tagged(501, grant_of(None, ELECTION)));
+    assert!(has_succeeded(&cluster, grant));
+}
+
 /// History is removed before keys run out of space.
 #[test]
 fn a_store_full_of_history_takes_writes() {

@@ -20,10 +20,15 @@ pub(super) const NAME_STEP: u64 = 0x9e37_79b9_7f4a_7c15;
 /// The cluster version from which a new cluster's lease ids begin at a random number.
 const RANDOM_IDS_VERSION: u32 = 7;
 
-/// Where a new cluster's lease ids may begin. These numbers have 14 decimal digits, which every JSON
-/// parser keeps. They lie far below the ids of a restored cluster, which follow the Unix time in
-/// microseconds.
+/// Where a new cluster's lease ids may begin. These numbers have 14 decimal digits, which every
+/// JSON parser keeps. They lie far below the ids of a restored cluster, which follow the Unix time
+/// in microseconds.
 const ID_BASES: Range<u64> = 1 << 44..1 << 46;
+
+/// From cluster version [`RESERVE_VERSION`], this many leases beyond [`LEASES_MAX`] are not for
+/// keys with a TTL, so that such keys can't stop locks.
+const RESERVED_LEASES: usize = 50_000;
+const RESERVE_VERSION: u32 = 7;
 
 impl State {
     /// Lets the lease ids of a new cluster begin at a random number, so that a holder from a wiped
@@ -49,7 +54,7 @@ impl State {
             Some(lease) => lease,
             None => self.unused_lease_id(step.index),
         };
-        self.check_lease_limit()?;
+        self.check_lease_limit(false)?;
         self.leases.grant(lease, ttl_ms, self.log_ms, false, self.lease_owner(step));
         if is_unlogged {
             self.leases.keep_unlogged(lease, step.index);
@@ -65,14 +70,17 @@ impl State {
         is_own: bool,
         step: &EntryApplyContext<'_>,
     ) -> Result<LeaseId, Refused> {
-        self.check_lease_limit()?;
+        self.check_lease_limit(is_own)?;
         let lease = self.unused_lease_id(step.index);
         self.leases.grant(lease, ttl_ms, self.log_ms, is_own, self.lease_owner(step));
         Ok(lease)
     }
 
-    fn check_lease_limit(&self) -> Result<(), Refused> {
-        if self.leases.len() < LEASES_MAX { Ok(()) } else { Err(Refused::TooMany) }
+    /// Checks that there is space for a new lease, which belongs to a single key if `is_own`.
+    fn check_lease_limit(&self, is_own: bool) -> Result<(), Refused> {
+        let has_reserve = !is_own && self.agents.cluster_version() >= RESERVE_VERSION;
+        let limit = if has_reserve { LEASES_MAX + RESERVED_LEASES } else { LEASES_MAX };
+        if self.leases.len() < limit { Ok(()) } else { Err(Refused::TooMany) }
     }
 
     /// Chooses an id for a new lease. It is `lease_id_base` plus the log entry's `index`, unless a

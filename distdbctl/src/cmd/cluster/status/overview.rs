@@ -1,6 +1,7 @@
 //! The list of members that `status` shows on a terminal.
 
 use distdb_protocol::ops::status::{MemberProgress, MemberStatus, PeerState, Status};
+use distdb_protocol::ops::usage::{Usage, size_text};
 
 use crate::output::table;
 
@@ -24,7 +25,31 @@ pub(super) fn text(status: &Status, members: &[MemberStatus]) -> String {
         .agents
         .map(|agents| format!("; agents: {} connected, {} away", agents.connected, agents.away));
     let agents = agents.unwrap_or_default();
-    format!("As seen by {node}: {keys} {noun}, revision {revision}{agents}\n\n{lines}")
+    let usage = status.usage.as_ref().map(usage_lines).unwrap_or_default();
+    format!("As seen by {node}: {keys} {noun}, revision {revision}{agents}\n{usage}\n{lines}")
+}
+
+/// Formats what takes the node's space: first the keys, and then what is kept beside them.
+fn usage_lines(usage: &Usage) -> String {
+    let list = |kinds: &[(&str, u64)]| {
+        let kinds = kinds.iter().map(|(kind, bytes)| format!("{kind} {}", size_text(*bytes)));
+        kinds.collect::<Vec<_>>().join(", ")
+    };
+    let keys = list(&[
+        ("raft", usage.raft_bytes),
+        ("causal", usage.causal_bytes),
+        ("broadcast", usage.broadcast_bytes),
+    ]);
+    let others = list(&[
+        ("history", usage.history_bytes),
+        ("clients", usage.clients_bytes),
+        ("--once IDs", usage.once_bytes),
+        ("tombstones", usage.tombstones_bytes),
+    ]);
+    let quota = usage.quota_bytes.zip(usage.quota_set_by.as_ref());
+    let quota =
+        quota.map(|(bytes, member)| format!("; quota {}, set by {member}", size_text(bytes)));
+    format!("Keys: {keys}{}\nAlso: {others}\n", quota.unwrap_or_default())
 }
 
 fn row(status: &Status, member: &MemberStatus) -> [String; 5] {
