@@ -131,8 +131,9 @@ prepare() {
     start_node node2 --join "$(invite node1 --name node2)"
     wait_for node1 members=2
     expect 0 shown status --node node1
-    [[ ${lines[0]} == OK:* && ${#lines[@]} == 6 && $output != *state_hash* ]]
-    [[ ${lines[4]} == node1*' up'* && ${lines[5]} == node2*"$(address node2)"*' up'* ]]
+    [[ ${lines[0]} == OK:* && ${#lines[@]} == 8 && $output != *state_hash* ]]
+    [[ ${lines[2]} == "Keys: raft "* && ${lines[3]} == "Also: history "* ]]
+    [[ ${lines[6]} == node1*' up'* && ${lines[7]} == node2*"$(address node2)"*' up'* ]]
     # With several nodes and none selected, only a terminal gets all of them.
     DISTDB_NODE='' expect 0 shown status
     [[ $output == *node1*node2* ]]
@@ -142,7 +143,7 @@ prepare() {
     eventually refute ctl --node node1 health
     expect 7 shown status --node node1 -v
     [[ ${lines[0]} == "DEGRADED: node2 is unreachable"* && $output == *state_hash* ]]
-    [[ ${lines[5]} == node2*' down'* ]]
+    [[ ${lines[7]} == node2*' down'* ]]
     expect 7 shown status --all
     [[ ${lines[0]} == DEGRADED:* ]]
 }
