@@ -144,7 +144,8 @@ pub(super) fn take_all_names(harness: &StormHarness) {
     let leader = harness.cluster.leader();
     let socket = harness.cluster.socket(leader);
     let ttl_ms = 600_000;
-    let entry = harness.cluster.client(leader).status().last_index + NAMES + SOON;
+    // Lease ids rise with the log's index, from a random number.
+    let entry = grant(harness, ttl_ms).0 + NAMES + SOON;
     let grants = (0..NAMES)
         .map(|name| Some(LeaseId(entry.wrapping_add(name << 48))))
         .map(|lease| Call::new(Request::LeaseGrant(LeaseGrant { ttl_ms, lease })));
