@@ -99,7 +99,7 @@ macro_rules! queue_methods {
             ///
             /// # Errors
             ///
-            /// Fails once 90% of the cluster's quota is in use, because workers need the rest.
+            /// Fails once 90% of the cluster's quota is in use, unless raft mode has under half.
             pub $($async)? fn push(&self, value: impl AsRef<[u8]>) -> Result<String, Error> {
                 self.add(to_value(value.as_ref())?, None)$($await)*
             }
