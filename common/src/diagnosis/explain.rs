@@ -79,7 +79,7 @@ impl Node {
                 next: failure.hint.map(String::from),
             },
         };
-        self.explain_budgets(args, &subject, &mut explain);
+        self.explain_budgets(args, &mut explain);
         let Explain { ok, verdict, mut facts, mut next } = explain;
         facts.extend(self.members_with_unsent_writes(now).map(|is| fact("causal", &is, false)));
         facts.extend(self.broadcast.divergence().map(|is| fact("broadcast", &is, false)));
@@ -102,14 +102,15 @@ impl Node {
 
     /// Adds the quota to `explain`. If a full budget is all that keeps writes from working, that
     /// becomes the verdict.
-    fn explain_budgets(&self, args: &admin::Explain, subject: &str, explain: &mut Explain) {
+    fn explain_budgets(&self, args: &admin::Explain, explain: &mut Explain) {
         let refused = self.refused_writes(args.key.as_ref());
         explain.facts.extend(refused.iter().map(|writes| fact("quota", &writes.summary(), false)));
         match refused.first() {
             None => explain.facts.extend(self.quota_text().map(|is| fact("quota", &is, true))),
             Some(first) if explain.ok && args.purpose != Some(Purpose::Read) => {
                 explain.ok = false;
-                explain.verdict = format!("{subject} don't work: {}", first.summary());
+                let of_key = args.key.as_ref().map(|key| format!(" of {key}")).unwrap_or_default();
+                explain.verdict = format!("writes{of_key} don't work: {}", first.summary());
                 explain.next = Some(first.shortage.step.clone());
             }
             Some(_) => {}

@@ -373,7 +373,7 @@ operations! {
     /// Changes the users and roles of etcd's clients.
     /// `{"op":"etcd_auth_change","change":{"add_role":{"role":"app"}}}`
     "etcd_auth_change" EtcdAuthChange(AuthChange) -> etcd_auth::AuthChanged: Write needs Admin,
-    /// Adds an item at the end of a queue. It is refused while 90% of the quota is in use.
+    /// Adds an item at the end of a queue. It is refused while the quota is nearly full.
     /// `{"op":"queue_push","queue":"q","value":"to alice"}`
     since 7: "queue_push" QueuePush(QueuePush) -> queue::Pushed: Write needs Queue,
     /// Takes the oldest free item of a queue under a new lease, and counts the try. If no item is
