@@ -90,6 +90,33 @@ proptest! {
     }
 }
 
+/// Adds to the bytes that `field` selects until `demand` is refused, and returns them.
+fn flood(space: &mut Space, demand: Demand, field: fn(&mut Space) -> &mut u64) -> u64 {
+    while space.check(&demand).is_ok() {
+        *field(space) += QUOTA / 256;
+    }
+    *field(space)
+}
+
+#[test]
+fn all_keys_and_either_kind_of_bookkeeping_fit_into_the_memory() {
+    let mut space = empty(QUOTA);
+    let new_key = Demand { adds_broadcast_key: true, ..Demand::put(Mode::Broadcast, 1) };
+    let tombstones = flood(&mut space, new_key, |space| &mut space.tombstones);
+    let client = |mode| Demand { class: Class::Lock, is_new_client: true, ..Demand::nothing(mode) };
+    let once = Demand { has_new_once_id: true, ..Demand::nothing(Mode::Raft) };
+    let retries = flood(&mut space, client(Mode::Raft), |space| &mut space.raft.clients)
+        + flood(&mut space, client(Mode::Causal), |space| &mut space.causal_clients)
+        + flood(&mut space, once, |space| &mut space.raft.once)
+        + space.limits.replies_bytes_max();
+    // Raft mode comes last, because it has its half whatever the other modes hold.
+    let keys = flood(&mut space, Demand::put(Mode::Causal, 1), |space| &mut space.causal_keys)
+        + flood(&mut space, Demand::put(Mode::Raft, 1), |space| &mut space.raft.data)
+        + QUOTA / RESERVE_PARTS;
+    let memory = 4 * QUOTA;
+    assert!(keys + tombstones.max(retries) <= memory / 100 * 80, "{keys} {tombstones} {retries}");
+}
+
 #[test]
 fn a_flood_of_clients_leaves_space_for_the_later_classes() {
     for quota in [1 << 20, QUOTA, 1 << 40] {
