@@ -219,11 +219,12 @@ END
 @test "a job keeps its lock while its leftovers end faster than they can be listed" {
     cat >busy <<'END'
 for ((i = 0; i < 300; i++)); do read -rt "$1" <>never & done
+SECONDS=0
 while ((SECONDS < $1)); do (: &); done &
-echo | while ((SECONDS < $1)); do read -rt 0.1 <>never; done &
+echo | until ((SECONDS >= $1)) && [[ $(<log) == *'waiting for bash'* ]]; do read -rt 0.1 <>never; done &
 END
-    expect 0 ctl lock l --ttl $((4 * slowness))s -- bash busy $((5 * slowness))
-    [[ $stderr == *'waiting for bash'* ]]
+    ctl lock l --ttl $((6 * slowness))s -- bash busy $((7 * slowness)) 2>log
+    grep 'waiting for bash' log
 }
 
 @test "a restart waits 90 s by default" {
