@@ -59,7 +59,7 @@ everything_has_run() {
 @test "a documentation test can be selected, and a test with a time limit still runs alone" {
     run_make test ONLY=Client,check::is
     grep -e '--doc -- -- Client' rust
-    grep -e '--skip=_judged_in_time -- Client check::is$' rust
+    grep -e '--skip=_judged_in_time .*-- Client check::is$' rust
     grep -e '--exact check::is_judged_in_time$' rust
     [ ! -s shell ]
 }
