@@ -82,7 +82,8 @@ puts_and_has_sent() {
     done
     [ ! -e failed ]
     on 2 tc qdisc delete dev private root
-    eventually have_one_state "${!pids[@]}"
+    # Twenty members on one machine each merge a megabyte.
+    WAIT_SECONDS_MAX=$((3 * WAIT_SECONDS_MAX)) eventually have_one_state "${!pids[@]}"
     kill -0 "$holder"
     echo >stop
     wait "$holder"

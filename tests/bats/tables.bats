@@ -9,6 +9,8 @@ ROWS=30
 
 prepare() {
     export DISTDB_NODE=member-in-rack-1
+    # At the usual interval, the heartbeats of thirty unoptimized members fill two cores.
+    export DISTDB_HEARTBEAT_INTERVAL=$((500 * slowness))ms DISTDB_ELECTION_TIMEOUT=$((5 * slowness))s
     start_node $DISTDB_NODE --bootstrap --enable-faults --zone europe-west-1
 }
 
