@@ -90,7 +90,7 @@ run_all() {
     "${bats[@]}" "${files[@]}" || status=$?
     follow $short "$logs/short-tests.log"
     follow $long "$logs/long-tests.log"
-    "${TEST[@]}" --test all --benches -- "${TIMED[@]}" || status=$?
+    "${TEST[@]}" --test all --benches -- --test-threads 1 "${TIMED[@]}" || status=$?
 }
 
 # Prints the names of all Rust tests of a kind: --tests or --doc.
@@ -132,7 +132,8 @@ run_selected() {
     [ -z "$rust_tests" ] ||
         "${TEST[@]}" --tests -- --test-threads "$jobs" "${TIMED[@]/#/--skip=}" -- "${patterns[@]}" ||
         status=$?
-    [ ${#timed[@]} = 0 ] || "${TEST[@]}" --test all --benches -- --exact "${timed[@]}" || status=$?
+    [ ${#timed[@]} = 0 ] ||
+        "${TEST[@]}" --test all --benches -- --test-threads 1 --exact "${timed[@]}" || status=$?
     [ -z "$doc_tests" ] || "${TEST[@]}" --doc -- -- "${patterns[@]}" || status=$?
     [ -z "$shell_files" ] || "${bats[@]}" "${selected[@]/#/tests/bats/}" || status=$?
     mapfile -t selected < <(printf %s "$python_names")
